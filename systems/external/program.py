@@ -277,7 +277,8 @@ class Program(Database):
             }
 
         command = tuple(arguments("command", self._command, words))
-        environment = modules(command) | filled_in("environment", spec.environment)
+        found = modules(command) if folder else {}  # a plan that is only read runs nothing
+        environment = found | filled_in("environment", spec.environment)
         return Launch(command, filled_in("files", spec.files), environment)
 
     def backup(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import sys
+import venv
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
@@ -480,19 +481,17 @@ def test_only_a_python_like_ours_finds_our_modules(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", "theirs")
-    for name in ("bare", "other", "venv"):
-        (tmp_path / name / "bin").mkdir(parents=True)
-    for name in ("bare", "venv"):
-        (tmp_path / name / "bin/python3").symlink_to(os.path.realpath(sys.executable))
-    (tmp_path / "venv/pyvenv.cfg").touch()
-    (tmp_path / "other/bin/python3").write_text("#!/bin/sh\n")
-    (tmp_path / "other/bin/python3").chmod(0o755)
-    found = {
-        name: modules(["env", "A=b", str(tmp_path / name / "bin/python3"), "app.py"])["PYTHONPATH"]
-        for name in ("bare", "other", "venv")
-    }
-    assert found == {
-        "bare": os.pathsep.join(filter(None, sys.path)),
-        "other": "theirs",
-        "venv": "theirs",
-    }
+    real = os.path.realpath(sys.executable)
+    for name, does in {"shim": f'exec {real} "$@"', "other": "echo True cpython-27"}.items():
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "python3").write_text(f"#!/bin/sh\n{does}\n")
+        (tmp_path / name / "python3").chmod(0o755)
+    venv.create(tmp_path / "venv")
+
+    def found(python: str | Path) -> list[str]:
+        return modules(["env", "A=b", str(python), "app.py"])["PYTHONPATH"].split(os.pathsep)
+
+    for like_ours in (real, tmp_path / "shim/python3"):
+        assert str(Path(pytest.__file__).parents[1]) in found(like_ours)
+        assert str(Path(os.__file__).parent) not in found(like_ours)
+    assert found(tmp_path / "other/python3") == found(tmp_path / "venv/bin/python3") == ["theirs"]
