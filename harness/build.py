@@ -164,15 +164,13 @@ def _unlike(value: Any, parameter: Parameter) -> str | None:
     return f"expected {expected[type(default)]}, got {value!r}"
 
 
-def driver(plan: Plan) -> Driver:
+def driver(plan: Plan, built: System | None, lie: Lie | None = None) -> Driver:
     """The driver that a plan asks for, sim or live; programs are simulated in a world of their
-    own."""
-    from weaklink.systems import DATABASES
-
-    if plan.driver == "sim" and plan.system.name in DATABASES:
+    own, to which the `lie` has to be taken."""
+    if plan.driver == "sim" and built and foreign(built):
         from weaklink.harness.world.driver import WorldDriver
 
-        return WorldDriver(plan)
+        return WorldDriver(plan, lie)
     if plan.driver == "sim":
         from weaklink.harness.sim.driver import SimDriver
 
@@ -180,6 +178,12 @@ def driver(plan: Plan) -> Driver:
     from weaklink.harness.live.driver import LiveDriver
 
     return LiveDriver()
+
+
+def has_processes(plan: Plan, built: System) -> bool:
+    """Whether nodes are processes, with folders and logs, which may end by themselves: in a live
+    run all are, in a simulated one programs."""
+    return plan.driver == "live" or foreign(built) is not None
 
 
 def dialect(name: str) -> Dialect:
@@ -430,7 +434,7 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
     faults = _faults(plan)
     online = _online(plan, load)
     return Test(
-        driver=driver(plan),
+        driver=driver(plan, built, lie),
         setup=Setup(
             spec=asked,
             system=built,
@@ -444,7 +448,7 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
             promises=_promises(plan),
             changed=partial(changed, asked),
         ),
-        generator=_generator(plan, load, faults, online),
+        generator=_generator(plan, load, faults, online, goes_on=has_processes(plan, built)),
         checkers=_checkers(plan, load, says_what_it_holds(built)),
         online=online,
     )
@@ -494,10 +498,12 @@ def _online(plan: Plan, load: Workload) -> Online | None:
     return online
 
 
-def _generator(plan: Plan, load: Workload, faults: Any, online: Online | None) -> Any:
+def _generator(
+    plan: Plan, load: Workload, faults: Any, online: Online | None, *, goes_on: bool
+) -> Any:
     """Time-limited clients with the faults, then all is healed, a wait, the final reads. An alarm
-    ends the first and leaves out the last. Live, clients go on until they are served as before the
-    faults, so that there is something to judge."""
+    ends the first and leaves out the last. Where it `goes_on`, clients ask until they are served as
+    before the faults, so that there is something to judge."""
     from weaklink.checker.run.availability import PATIENCE
     from weaklink.harness import generator as gen
     from weaklink.harness.clock import SECOND
@@ -510,7 +516,7 @@ def _generator(plan: Plan, load: Workload, faults: Any, online: Online | None) -
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
 
-    if plan.driver == "live" and plan.nemesis:
+    if goes_on and plan.nemesis:
         limited = gen.time_limit(plan.time_limit, faults.generator)
         whole = gen.concat(limited, gen.until(plan.time_limit))  # also where the faults end before
         acts = gen.concat(stoppable(whole), faults.final_generator)
@@ -631,7 +637,7 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
         built = _try(mistakes, "system", partial(system, spec(plan, load)), plan.system.options)
     if load:
         mistakes += compatibility.of_workload(plan, load, built)
-    able = driver(plan).able
+    able = driver(plan, built).able
     for place, name in enumerate(package_names(plan)):
         fault = _aimed(plan, plan.nemesis[place])
         if is_own(fault.name) and not to_run:
@@ -643,7 +649,7 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
             if (to := fault.options.get("to")) and (node := _aim(fault, built)):
                 make = partial(changed, spec(plan, load), node, to)
                 _try(mistakes, f"{field}.to", make, to)
-        if faults and (lacks := faults.nemesis.needs - able):
+        if faults and built and (lacks := faults.nemesis.needs - able):
             names = ", ".join(sorted(action.__name__ for action in lacks))
             mistakes.append((field, f"the {plan.driver} driver cannot do {fault.name} ({names})"))
     for place, name in enumerate(plan.checkers):

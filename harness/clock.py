@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from datetime import UTC, date, datetime
 
 Nanos = int
 
@@ -13,6 +14,7 @@ AN_HOUR: Nanos = 3600 * SECOND  # what nodes' clocks show at first, where faults
 
 _UNITS = {"ns": 1, "us": US, "ms": MS, "s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
 _LONGEST = 2**62  # ns, 146 years: a time and its sum with another fit 64 bits
+_YEARS = range(2002, 2200)  # earlier times look like those of a monotonic clock (floor.c)
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)\s*(ns|us|ms|s|m|h)")
 
 
@@ -56,6 +58,23 @@ def typed(text: str) -> Nanos:
     Raises ValueError as `duration` does.
     """
     return duration(float(text) if text.replace(".", "", 1).isdecimal() else text)
+
+
+def moment(when: str | date) -> Nanos:
+    """What a wall clock shows on a date, to the second; in UTC, unless it names a time zone.
+
+    >>> moment("2030-01-01"), moment("2030-01-01 01:00:01+01:00")
+    (1893456000000000000, 1893456001000000000)
+
+    Raises ValueError for anything else.
+    """
+    try:
+        found = datetime.fromisoformat(str(when))
+    except ValueError:
+        raise ValueError(f"not a date: {when!r} (2030-01-31, or 2030-01-31 23:59:50)") from None
+    if found.year not in _YEARS:
+        raise ValueError(f"expected a year from {_YEARS[0]} to {_YEARS[-1]}, got {found.year}")
+    return int(found.replace(tzinfo=found.tzinfo or UTC).timestamp()) * SECOND
 
 
 def _bounded(time: float, text: str | float) -> Nanos:

@@ -66,22 +66,23 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     is_live = plan.driver == "live"
     if is_live:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
-    for share, change in LOAD if is_live else (*BUNDLED, *LOAD):
+    has_cores = not build.has_processes(plan, build.system_of(plan))
+    for share, change in (*BUNDLED, *LOAD) if has_cores else LOAD:
         if not stays and rng.random() < share:
             plan = _if_valid(change(plan, plans, rng), plan)
     built = build.system_of(plan)
     focus = rng.choice(_places(built))  # where things go wrong, and are seen
     near = rng.choice((0.3, 0.9))  # the share of the faults that are there
-    if not stays and not is_live and rng.random() < 0.5:
+    if not stays and has_cores and rng.random() < 0.5:
         plan = _if_valid(_with_readers(plan, focus, rng), plan)
     share = 1 if stays else rng.choice((0, 0.5, 1))  # of the plan's own faults
     for fault in base.nemesis:
         if rng.random() < share and (plan.system == base.system or not _is_bound(fault)):
             plan = _with_fault(plan, fault)
-    if not is_live and rng.random() < 0.4:
+    if has_cores and rng.random() < 0.4:
         plan = _with_fault(plan, _copies(plan, rng))
     more = rng.choice((0, 1, 2) if stays and plan.nemesis else (1, 1, 2, 2, 3, 4))
-    return _with_more(plan, more, [base] if is_live else plans, (focus, near), rng)
+    return _with_more(plan, more, plans if has_cores else [base], (focus, near), rng)
 
 
 def _with_more(
@@ -91,7 +92,7 @@ def _with_more(
     role, and the share of those drawn that are there."""
     built, is_live = build.system_of(plan), plan.driver == "live"
     others = [fault for other in plans for fault in other.nemesis if not _is_bound(fault)]
-    left_out = unpromised(plan) if is_live else ()
+    left_out = unpromised(plan)
     own = (*KINDS, "replace") if REPLACE in built.supports else KINDS
     kinds = sorted({*own, *(fault.name for fault in others)}.difference(left_out))
     number = len(plan.nemesis) + more

@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.build import load_plan
+from weaklink.harness.clock import moment
 from weaklink.harness.commands import load
 from weaklink.harness.commands.attempt import with_rights
 from weaklink.harness.error import UserError
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.run import run_plan
+from weaklink.harness.world.machine import EPOCH
 from weaklink.harness.world.scene import Scene
 
 
@@ -36,11 +38,12 @@ def run(
     return carried_out(plan, changes, Path(results))[0]
 
 
-def world(seed: int = 1) -> Scene:
+def world(seed: int = 1, *, date: str | datetime | None = None) -> Scene:
     """A simulated world, in which programs that run Python are started, links cut, and time passes
     only when it is told to. The same `seed` gives the same run. `with` it: at the end every program
-    is ended, and an exception says how far each had come."""
-    return Scene(seed, _this_program())
+    is ended, and an exception says how far each had come. Its clocks begin at `date`, such as
+    "2030-01-31 23:59:50"; raises ValueError where that is none."""
+    return Scene(seed, _this_program(), moment(date) if date else EPOCH)
 
 
 def carried_out(

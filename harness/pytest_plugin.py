@@ -8,6 +8,7 @@ pytest finds the fixture wherever weaklink is installed: nothing has to be impor
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -38,12 +39,12 @@ class Weaklink:
             pytest.fail(visible(paragraph(outcome, loaded)), pytrace=False)
         return outcome
 
-    def world(self, seed: int = 1) -> Scene:
+    def world(self, seed: int = 1, *, date: str | datetime | None = None) -> Scene:
         """A simulated world, which ends with the test. Where that fails, it says the seed, how to
         run it again, and what each program wrote last."""
         from weaklink.harness.library import world
 
-        self.worlds.append(world(seed))
+        self.worlds.append(world(seed, date=date))
         return self.worlds[-1]
 
 

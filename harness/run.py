@@ -101,7 +101,7 @@ def run_plan(
 
     `keep="all"` writes a folder and draws; "history" draws only a run that does not come out as
     expected; "failures" (campaigns) keeps no other, "wrong" not even those of which nobody knows.
-    "nothing" keeps no run and draws none: a live one needs a folder while it goes on. Failures that
+    "nothing" keeps no run and draws none: processes need a folder while they run. Failures that
     are `known` by their names are not drawn, nor kept where the seed gives them again.
     `results=None` writes nothing at all. A `lie` is told to the plan's clients, and to nobody who
     judges. Raises WorldError where the cluster cannot be started, and
@@ -111,7 +111,8 @@ def run_plan(
 
     begun = time.monotonic()
     test = build.test(plan, lie)
-    early = results is not None and (keep not in LATE or plan.driver == "live")
+    has_processes = build.has_processes(plan, test.setup.system)
+    early = results is not None and (keep not in LATE or has_processes)
     folder = open_run(results, plan, started, command) if early and results else None
     if folder:
         on_folder(folder.path)
@@ -131,7 +132,7 @@ def run_plan(
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
         folder.save_history(history, ending.dumps)
-        if plan.driver == "live" and (why := was_full(folder, ending)):
+        if has_processes and (why := was_full(folder, ending)):
             ending = replace(ending, unhealthy=(), hindered=(why, *ending.unhealthy))
     is_whole = not (alarm or ending.violation or ending.hindered)
     checkers = test.checkers if is_whole else of_a_part(test.checkers)
@@ -139,7 +140,7 @@ def run_plan(
     if is_whole and not (ending.dumps or ending.unhealthy or foreign(test.setup.system)):
         has_dumps = False  # all nodes were asked
         checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
-    checked = {**check_all(checkers, history), **_seen_by_driver(plan, ending)}
+    checked = {**check_all(checkers, history), **_seen_by_driver(ending, has_processes)}
     notes = [] if alarm is None else [said_of(alarm, checked)]
     notes += [*ending.notes, *one_sided(history), *unread(history)]
     if plan.system.name != SERVICES:  # of which each may serve without a majority
@@ -190,7 +191,8 @@ def run_plan(
     )
     if folder is None:
         return outcome
-    if keep == "nothing" or (keep in LATE and code in passes):
+    comes_again = plan.driver == "sim" and failure in known
+    if keep == "nothing" or (keep in LATE and (code in passes or comes_again)):
         remove(folder)
         return replace(outcome, folder=None)
     if keep == "all" or (code != EXIT_OK and failure not in known):
@@ -296,12 +298,12 @@ def check_all(
     return results
 
 
-def _seen_by_driver(plan: Plan, ending: Ending) -> dict[str, Result]:
-    """What only the driver can judge: invariants when simulated; when live, whether every node
-    ran until it was stopped."""
+def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
+    """What only the driver can judge: the invariants of simulated cores; of processes, whether
+    each ran until it was stopped."""
     if ending.violation is not None:
         return {"invariants": Result(INVALID, ending.violation)}
-    if plan.driver == "sim":
+    if not has_processes:
         checked = {"checked": ending.figures.get("invariants_checked", 0)}
         return {"invariants": Result(VALID, data=checked)}
     if ending.unhealthy:

@@ -52,6 +52,7 @@ from weaklink.harness.live import files, node_faults
 from weaklink.harness.live.cluster import ANSWER_LIMIT, Cluster, Member
 from weaklink.harness.live.disks.programs import SIMULATED, ProgramDisks
 from weaklink.harness.live.disks.unsynced import PARTS
+from weaklink.harness.live.hosts import probe
 from weaklink.harness.live.hosts.host import Host, Task, distinct
 from weaklink.harness.live.hosts.local import LocalHosts
 from weaklink.harness.live.hosts.namespaces import Namespaces
@@ -407,9 +408,7 @@ class Programs(Cluster):
             for needed in (*part.needs, *(part.tools if with_tools else ()))
         }
         for host, whose, needed in needs:
-            test = 'test -e "$0" || command -v "$0"'
-            ran = await host.run(["sh", "-c", test, needed.what])
-            if ran.code:
+            if not await host.call(probe.is_there, needed.what):
                 kind = "file" if needed.what.startswith("/") else "program"
                 what = f"system {whose!r} needs the {kind} {needed.what}"
                 cure = f": {pip(needed.pypi)}" if needed.pypi else ""

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.clock import SECOND, US, Nanos, duration
+from weaklink.harness.clock import SECOND, US, Nanos, duration, moment
 from weaklink.harness.error import UserError
 
 
@@ -15,7 +15,8 @@ class Options(Struct, frozen=True):
     """The plan's words for the simulator, in ns. A message takes `latency` plus up to `jitter`, a
     sync half to one and a half times `fsync`. The run starts `warmup` after the nodes; they go on
     for `settle` after its end. Invariants are checked every `check_every` events. Each node's clock
-    is true, or all through the run faster or slower by the share `drift`."""
+    is true, or all through the run faster or slower by the share `drift`. The world of programs
+    begins at `date`."""
 
     latency: Nanos = 200 * US
     jitter: Nanos = 200 * US
@@ -24,6 +25,7 @@ class Options(Struct, frozen=True):
     settle: Nanos = SECOND // 2
     check_every: int = 250
     drift: float = 0.0
+    date: Nanos | None = None
 
     @classmethod
     def of(cls, words: Mapping[str, Any]) -> Options:
@@ -42,6 +44,9 @@ class Options(Struct, frozen=True):
                 values[name] = float(words[name])
                 if not 0 <= values[name] < 1:
                     raise ValueError(f"expected a share from 0 to 1, got {words[name]!r}")
+            if "date" in words:
+                name = "date"
+                values[name] = moment(words[name])
         except (ValueError, TypeError, AttributeError) as error:
             raise UserError(f"options.{name}: {error}") from error
         return cls(**values)

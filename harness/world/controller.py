@@ -48,8 +48,8 @@ class Steps:
 def main() -> None:
     """Drive the run that the world has."""
     os.environ["PYTHONPATH"] = os.environ.pop(THEIRS)  # all that is started here has the user's
-    plan, folder = pickle.loads(ask("plan"))
-    test = build.test(replace(plan, driver="live", hosts="local"))
+    plan, folder, lie = pickle.loads(ask("plan"))
+    test = build.test(replace(plan, driver="live", hosts="local"), lie)
     setup = replace(test.setup, hosts="simulated", folder=folder)
 
     def on_status(status: Status) -> None:
@@ -59,7 +59,7 @@ def main() -> None:
         ending: Any = LiveDriver().drive(setup, Steps(), on_status)
     except WeaklinkError as error:
         ending = error
-    ask("over", pickle.dumps(ending))
+    ask("over", pickle.dumps(ending), lie.told if lie else "")
 
 
 if __name__ == "__main__":

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import pickle
-import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -13,34 +12,16 @@ from typing import Any
 
 import msgspec
 
-from weaklink.harness.clock import show
+from weaklink.harness.clock import SECOND, show
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    Administer,
-    BumpClock,
-    Change,
-    Crash,
-    Cut,
-    FillDisk,
-    Kill,
-    Mend,
-    MendDisk,
-    Pause,
-    ResetClock,
-    Resume,
-    Shape,
-    SlowDisk,
-    Start,
-    StrobeClock,
-    Terminate,
-    Wipe,
-)
+from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.error import WeaklinkError, WorldError
+from weaklink.harness.lies.client import Lie
 from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.rng import stream
+from weaklink.harness.sim.options import Options
 from weaklink.harness.world.beside import Beside
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.machine import OWN_HOME, Process
@@ -49,6 +30,7 @@ from weaklink.harness.world.world import World
 
 DOOMED = 0.5  # of the nodes that are killed, just before they change or sync a file
 CHANGES = 8  # and syncs, before one of which that is
+OF_THE_WORLD = ("latency", "jitter", "fsync", "date")  # options, for which it has its own defaults
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
 PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
@@ -61,22 +43,20 @@ def visible(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 class WorldDriver:
-    """Runs one test of a `plan` whose nodes are programs, in simulated time."""
+    """Runs one test of a `plan` whose nodes are programs, in simulated time. Its clients are told
+    the `lie`."""
 
     name = "sim"
-    able: frozenset[type] = frozenset(
-        {Start, Kill, Terminate, Change, Pause, Resume, Cut, Shape, Mend, Wipe, Administer}
-        | {BumpClock, StrobeClock, ResetClock, Crash, SlowDisk, FillDisk, MendDisk}
-    )
+    able = ACTIONS
 
-    def __init__(self, plan: Plan) -> None:
-        self._plan = plan
+    def __init__(self, plan: Plan, lie: Lie | None = None) -> None:
+        self._plan, self._lie = plan, lie
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """See harness.contracts.driver.Driver."""
-        world = World(setup.seed, [*everyone(setup.system), CLIENTS])
+        world = _world(setup)
         try:
-            run = _Run(world, steps, on_status, (self._plan, setup.folder))
+            run = _Run(world, steps, on_status, (self._plan, setup.folder, self._lie))
             ending = run.drive()
             if run.to_debug:
                 node, at = run.to_debug
@@ -92,6 +72,16 @@ class WorldDriver:
             world.close()
 
 
+def _world(setup: Setup) -> World:
+    """A world as the plan's options say."""
+    options, nodes = Options.of(setup.options), everyone(setup.system)
+    given = {name: getattr(options, name) for name in OF_THE_WORLD if name in setup.options}
+    world, rng = World(setup.seed, [*nodes, CLIENTS], **given), stream(setup.seed, "clocks")
+    for node in nodes:
+        world.hosts[node].speed += round(options.drift * SECOND) * rng.choice((-1, 0, 1))
+    return world
+
+
 class _Run:
     """What the controller may ask for."""
 
@@ -100,7 +90,7 @@ class _Run:
         world: World,
         steps: Steps,
         on_status: Callable[[Status], None],
-        told: tuple[Plan, Path | None],
+        told: tuple[Plan, Path | None, Lie | None],
     ) -> None:
         self._world, self._steps, self._on_status = world, steps, on_status
         self._told = told
@@ -122,7 +112,6 @@ class _Run:
             "keep": self._keep,
             "lose": self._lose,
             "reap": self._reap,
-            "run": self._command,
             "disturb": self._disturb,
             "mend": world.network.mend,
             "passed": lambda: world.network.passed,
@@ -173,8 +162,10 @@ class _Run:
     def _status(self, status: bytes) -> None:
         self._on_status(pickle.loads(status))
 
-    def _over(self, ending: bytes) -> None:
+    def _over(self, ending: bytes, lied: str) -> None:
         self._ending = pickle.loads(ending)
+        if lie := self._told[2]:
+            lie.told = lied
         self._world.is_over = True
 
     # Nodes
@@ -249,19 +240,6 @@ class _Run:
         self._world.hosts[process.host.name].is_paused = False
         self._world.kill(process)
         return process.code or 0
-
-    def _command(self, command: Sequence[str], given: bytes, limit: float) -> Any:
-        try:
-            done = subprocess.run(
-                command,
-                input=given,
-                capture_output=True,
-                timeout=limit,
-                env={**os.environ, "PATH": path()},
-            )
-        except (OSError, subprocess.TimeoutExpired) as error:
-            return "wrong", str(error)
-        return done.returncode, done.stdout, done.stderr
 
     # Links
 

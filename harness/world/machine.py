@@ -33,17 +33,27 @@ Item = tuple[Any, ...]
 
 class Host:
     """A simulated machine: its address, its ports, and what is wrong with it. A node's has the
-    node's `folder`, and a `disk` where power is to be cut."""
+    node's `folder`, and a `disk` where power is to be cut. Its clock counts `speed` ns while the
+    world's counts a second."""
 
     def __init__(self, name: str, address: str) -> None:
         self.name, self.address = name, address
         self.is_up, self.is_paused = True, False
         self.wall: Nanos = EPOCH
+        self.speed = SECOND
         self.folder = ""
         self.disk: Disk | None = None
         self.ports: dict[tuple[str, Any], Port] = {}  # those in use, by their kind and number
         self.lingering: dict[Any, tuple[Nanos, bool]] = {}  # until when ports are kept, and whether
         # for those alone who do not reuse them
+
+    def shown(self, now: Nanos) -> Nanos:
+        """A time of the world, by this host's clock."""
+        return now * self.speed // SECOND
+
+    def true(self, shown: Nanos) -> Nanos:
+        """The first time of the world at which its clock shows so much."""
+        return -(-shown * SECOND // self.speed)
 
 
 class Port:

@@ -13,10 +13,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from weaklink.harness.clock import MS, duration, show
+from weaklink.harness.clock import MS, Nanos, duration, show
 from weaklink.harness.contracts.nemesis import Cut
 from weaklink.harness.error import UserError, WorldError
-from weaklink.harness.world.machine import Host, Process
+from weaklink.harness.world.machine import EPOCH, Host, Process
 from weaklink.harness.world.world import World
 
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC"}  # variables that would differ from machine to machine
@@ -55,10 +55,10 @@ class Program:
 class Scene:
     """A world that stands still until it is told to `run`. `with` it, or `close` it."""
 
-    def __init__(self, seed: int, again: str) -> None:
+    def __init__(self, seed: int, again: str, date: Nanos = EPOCH) -> None:
         self.seed, self._again = seed, again  # the command
         self.is_closed = False
-        self._world = World(seed, [])
+        self._world = World(seed, [], date=date)
         self._world.ended = self._ended
         self._folder = Path(tempfile.mkdtemp(prefix="weaklink-output-"))
         self._programs: list[Program] = []

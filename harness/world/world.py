@@ -23,7 +23,7 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live.compile import built
 from weaklink.harness.rng import stream
 from weaklink.harness.world import confined
-from weaklink.harness.world.machine import INSIDE, PATIENCE, VARIABLE, Host, Item, Process
+from weaklink.harness.world.machine import EPOCH, INSIDE, PATIENCE, VARIABLE, Host, Item, Process
 from weaklink.harness.world.tcp import AT_HOME, Network
 
 FLOOR = Path(__file__).with_name("native") / "floor.c"
@@ -36,7 +36,8 @@ ONLY_PYTHON = (
 
 class World:
     """`names` are the hosts; clients live on that of CLIENTS. `floor` is the library below Python,
-    or "" where there is none, and `lacks` says why. Whoever makes one must `close` it."""
+    or "" where there is none, and `lacks` says why. Wall clocks begin at `date`. Whoever makes one
+    must `close` it."""
 
     def __init__(
         self,
@@ -45,9 +46,12 @@ class World:
         *,
         latency: Nanos = 200 * US,
         jitter: Nanos = MS,
+        fsync: Nanos = MS,
+        date: Nanos = EPOCH,
     ) -> None:
         self.seed = seed
         self.now: Nanos = 0
+        self._fsync, self._date = fsync, date
         self.hosts: dict[str, Host] = {}
         self.processes: dict[int, Process] = {}
         for name in names:
@@ -129,6 +133,7 @@ class World:
         """The host of this name, which is made if there is none."""
         if name not in self.hosts:
             host = self.hosts[name] = Host(name, f"10.0.0.{len(self.hosts) + 1}")
+            host.wall = self._date
             for process in self.processes.values():  # who has begun knows only the others
                 self.at(self.now, self.give, process, [("host", name, host.address)])
         return self.hosts[name]
@@ -194,14 +199,14 @@ class World:
             return
         self.turns += 1
         self._trace.update(repr((self.now, process.number, items)).encode())
-        process.say(self.now, items)
+        process.say(process.host.shown(self.now), items)
         self._hear(process)
         if self._coming:
             self._let_in()
 
     def debug(self, process: Process) -> None:
         """Have somebody look at a process, on this terminal. It is no turn, and changes nothing."""
-        process.say(self.now, [("debug",)])
+        process.say(process.host.shown(self.now), [("debug",)])
         self._hear(process)
 
     def _hear(self, process: Process) -> None:
@@ -218,7 +223,7 @@ class World:
                 else:
                     answer = self.calls[what](*details)
             if kind == "ask":
-                process.say(self.now, [answer])
+                process.say(process.host.shown(self.now), [answer])
             elif kind == "exec":
                 process.forget()
                 self._coming.append(process)
@@ -229,7 +234,8 @@ class World:
                     process.turns += 1
                     process.until = until
                     if until is not None:
-                        self.at(max(until, self.now), self._wake, process, process.turns)
+                        when = max(process.host.true(until), self.now)
+                        self.at(when, self._wake, process, process.turns)
                 return
 
     def _wake(self, process: Process, turn: int) -> None:
@@ -293,6 +299,7 @@ class World:
             "address": host.address,
             "names": names,
             "wall": host.wall,
+            "fsync": self._fsync,
             "seed": f"{self.seed}/{process.number}",
             "parent": process.parent,
         }

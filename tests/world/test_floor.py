@@ -190,3 +190,16 @@ def test_doomed_process_is_killed_between_two_changes_of_its_files(tmp_path: Pat
     assert process.code == -9
     assert (tmp_path / "log").read_text().split() == ["begins", "0", "begins", "1"]
     assert [(tmp_path / "data" / name).read_text() for name in "ab"] == ["01", "0"]
+
+
+def test_a_clock_that_drifts_takes_its_timers_along(tmp_path: Path) -> None:
+    world = World(1, ["n1"])
+    world.hosts["n1"].speed = 1_250_000_000
+    tells = "import time; began = time.time(); time.sleep(10); print(round(time.time() - began))"
+    try:
+        world.start("n1", [sys.executable, "-c", tells], {}, log=str(tmp_path / "log"))
+        world.ended = lambda _: setattr(world, "is_over", True)
+        world.run()
+    finally:
+        world.close()
+    assert ((tmp_path / "log").read_text(), round(world.now / 1e9)) == ("10\n", 8)

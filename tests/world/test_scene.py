@@ -146,3 +146,11 @@ def test_test_of_the_docs_fails_until_the_service_is_mended(tmp_path: Path) -> N
     saved = notes.replace(answer, f"        file.write_text(json.dumps(notes))\n{answer}")
     (tmp_path / "notes.py").write_text(saved)
     subprocess.run(command, cwd=tmp_path, capture_output=True, check=True)
+
+
+def test_the_date_can_be_set() -> None:
+    with weaklink.world(date="2031-12-31 23:59:59") as world:
+        tells = "import datetime, time; time.sleep(2); print(datetime.datetime.now())"
+        program = world.start([sys.executable, "-c", tells], host="a")
+        world.run(until=program)
+    assert program.output.startswith("2032-01-01 00:00:01")

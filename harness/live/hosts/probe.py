@@ -119,6 +119,11 @@ def which(program: str) -> str | None:
     return shutil.which(program, path=path())
 
 
+def is_there(what: str) -> bool:
+    """Whether there is such a file or program."""
+    return os.path.exists(what) or which(what) is not None
+
+
 def lazyfs() -> str | None:
     """The path of LazyFS, for which there is no package."""
     return which(os.environ.get(LAZYFS) or "lazyfs")

@@ -7,6 +7,8 @@ are real."""
 from __future__ import annotations
 
 import asyncio
+import os
+from asyncio.subprocess import PIPE
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +22,7 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live import files
 from weaklink.harness.live.control import Channel
 from weaklink.harness.live.hosts.host import GONE, CommandResult, Here, Host, Pipe, Task
+from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.live.network.fabric import Fabric
 
 DOOMED = 0.5  # seconds that a node has left to change its files, and to be killed then
@@ -61,8 +64,22 @@ class SimulatedHost(Here):
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
     ) -> CommandResult:
-        """Run a real command, which takes no time. Raises WorldError."""
-        return CommandResult(*ask("run", list(command), input, limit))
+        """Run a command as a child of the controller: Python takes part in the world, anything
+        else has no network. Raises WorldError."""
+        try:
+            child = await asyncio.create_subprocess_exec(
+                *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**os.environ, "PATH": path()}
+            )
+        except OSError as error:
+            raise WorldError(f"{self.name}: {command[0]}: {error.strerror}") from None
+        try:
+            async with asyncio.timeout(limit):
+                said = await child.communicate(input)
+        except TimeoutError:
+            child.kill()
+            what = f"`{' '.join(command)}` was not done in {limit:.0f} s"
+            raise WorldError(f"{self.name}: {what}") from None
+        return CommandResult(await child.wait(), *said)
 
     def undo(self, command: Sequence[str]) -> None:
         """Nothing that is done here outlives the world."""

@@ -5,7 +5,7 @@ import os
 
 from weaklink_inside import clock, line, threads
 
-TAKES = (50_000, 2_000_000)  # ns for a sync
+TAKES = line.me["fsync"] // 20, 2 * line.me["fsync"] + 1  # ns for a sync
 DELAY, SLOWED, WORDS = 0, 4, 6  # of the disk's control file, which is that of live nodes
 
 _words = clock.obey("disk", WORDS) or [0] * WORDS

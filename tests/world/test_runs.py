@@ -1,0 +1,121 @@
+"""A plan means the same for a simulated program as for a live one."""
+
+from __future__ import annotations
+
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness import build
+from weaklink.harness.explore import drawn
+from weaklink.harness.lies import LIES
+from weaklink.harness.lies.client import Lie
+from weaklink.harness.outcome import RunResult
+from weaklink.harness.plan.model import Plan
+from weaklink.harness.run import run_plan
+
+STORE = """
+import os, socket, sys, time
+port, file = int(sys.argv[1]), sys.argv[2] + "/value"
+exec(os.environ["FIRST"])
+server = socket.create_server(("", port))
+
+def serve(line):
+    for words in map(str.split, line):
+        exec(os.environ["EACH"])
+        if words[0] == "set":
+            with open(file + ".new", "w") as new:
+                new.write(words[1])
+            os.replace(file + ".new", file)
+        line.write(f"is {open(file).read()}\\n" if os.path.exists(file) else "none\\n")
+        line.flush()
+
+import threading
+while True:
+    threading.Thread(target=serve, args=[server.accept()[0].makefile("rw")]).start()
+"""
+
+
+@pytest.fixture(autouse=True)
+def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "store.py").write_text(STORE)
+    monkeypatch.chdir(tmp_path)
+
+
+def store(first: str = "", each: str = "", system: Any = None, **more: Any) -> Plan:
+    """A plan for a store of one value, which does this `first`, and that at `each` request."""
+    read = {"send": "get\n", "answer": "is {value}\n", "missing": "none\n"}
+    plan = {
+        "system": {
+            "command": [sys.executable, "store.py", "{client}", "{data}"],
+            "environment": {"FIRST": first, "EACH": each},
+            "client": {"text": {"read": read, "write": {**read, "send": "set {value}\n"}}},
+            **(system or {}),
+        },
+        "workload": {"name": "register", "keys": 1},
+        "nodes": 1,
+        "concurrency": 2,
+        "rate": 20,
+        "time_limit": "2s",
+        "recovery": "0s",
+        "require": {"during_faults": 0},
+    }
+    return build.load_plan({**plan, **more}, to_run=True)
+
+
+def run(plan: Plan, keep: str = "history", lie: Lie | None = None) -> RunResult:
+    """Nothing is drawn."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("weaklink.harness.run._draw", lambda *_: [])
+        return run_plan(
+            plan, results=Path("results"), started=datetime.now(UTC), keep=keep, lie=lie
+        )
+
+
+def log(came: RunResult, node: str = "n1") -> str:
+    assert came.folder
+    return (came.folder / node / "node.log").read_text()
+
+
+def test_a_node_that_ends_by_itself_fails_the_run_and_a_campaign_keeps_its_log() -> None:
+    came = run(store(each="time.monotonic() < 100_001.9 or os._exit(os.write(1, b'bye'))"), "wrong")
+    assert came.exit == 1
+    assert "n1 ended by itself (exit code 3)" in str(came.results["nodes"].cause)
+    assert log(came) == "bye"
+
+
+def test_a_node_that_serves_nobody_after_a_kill_fails_the_run() -> None:
+    stuck = "is_new = not os.path.exists(file)", "is_new or time.sleep(1000)"
+    came = run(store(*stuck, nemesis={"fault": "kill", "at": "1s", "for": "500ms"}))
+    assert came.results["availability"].verdict == "invalid"
+
+
+def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> None:
+    copies = {
+        "backup": ["cp", "{data}/value", "{backup}"],
+        "restore": ["cp", "{backup}", "{data}/value"],
+    }
+    asks = "import socket, time; time.sleep(50); port = int('{n1}'.split(':')[2])"
+    asks += "; socket.create_connection(('localhost', port)); exit(time.strftime('%F'))"
+    faults = [
+        {"fault": "restore", "at": "500ms", "for": "500ms"},
+        {"fault": "run", "command": [sys.executable, "-c", asks], "at": "1900ms"},
+    ]
+    came = run(store(system=copies, nemesis=faults, options={"date": "2031-05-06"}, rate=4))
+    assert came.results["faults"].data["restore"]["restored"] == 1
+    assert "ended with code 1: 2031-05-06" in str(came.results["nodes"].cause)
+    assert came.results["linearizable"].verdict != "invalid"
+
+
+def test_a_lie_is_told_to_the_clients_of_a_simulated_program() -> None:
+    plan = store()
+    lie = LIES["old"](plan)
+    assert run(plan, lie=lie).results["linearizable"].verdict == "invalid"
+    assert lie.told
+
+
+def test_drawn_plans_leave_a_program_its_number_of_nodes() -> None:
+    assert {drawn([store()], seed).nodes for seed in range(1, 12)} == {1}
