@@ -55,10 +55,10 @@ SLOW = 200 * MS
 STUCK = 60 * SECOND  # a sync that does not end before the node does
 
 
-def keep(make: MakeDriver, folder: Path | None, *promises: Promise, pipeline: int = 1) -> Told:
+def keep(make: MakeDriver, folder: Path | None, *promises: Promise, **more: Any) -> Told:
     """Tell these promises to one cluster of three nodes and a manager, one after the other. Raises
     AssertionError, with the promise's name, where one is not kept, or a node is blamed for what was
-    done to it."""
+    done to it. `more` is for `tell`."""
 
     def story() -> Telling:
         for i, promise in enumerate(promises):
@@ -71,7 +71,7 @@ def keep(make: MakeDriver, folder: Path | None, *promises: Promise, pipeline: in
                 raise
 
     options = {"timeout": f"{LIMIT // MS}ms", "managers": 1}
-    outcome = tell(make(), story, folder=folder, system_options=options, pipeline=pipeline)
+    outcome = tell(make(), story, folder=folder, system_options=options, **more)
     ending = outcome.ending
     assert ending.violation is None and not ending.unhealthy, (ending.violation, ending.unhealthy)
     return outcome
@@ -537,15 +537,15 @@ def a_compaction_loses_and_doubles_nothing() -> Telling:
     assert (yield from ask("list", node="n1")) == list(range(count))
 
 
-def a_wiped_node_starts_with_nothing() -> Telling:
+def a_wiped_node_starts_with_nothing(unit: str = "records", count: int = 2) -> Telling:
     """The node persists new records again; a second wipe finds nothing."""
     yield from act(Kill("n1"), Wipe("n1"), Start("n1"))
     yield from ask("put", 1, node="n1")
     yield from ask("put", 2, node="n1")
     yield from ask("put", 1, node="n2")
     yield from act(Kill("n1"))
-    assert (yield from act(Wipe("n1"))) == {"records": 2}
-    assert (yield from act(Wipe("n1"))) == {"records": 0}
+    assert (yield from act(Wipe("n1"))) == {unit: count}
+    assert (yield from act(Wipe("n1"))) == {unit: 0}
     yield from act(Start("n1"))
     assert (yield from ask("list", node="n1")) == []
     yield from ask("put", 3, node="n1")
@@ -733,7 +733,7 @@ def times_are_since_the_start_and_in_order() -> Telling:
     assert times[2] - times[1] >= 80 * MS, times
 
 
-def what_nodes_held_and_noted_is_kept() -> Telling:
+def what_nodes_held_and_noted_is_kept(has_log: bool = True) -> Telling:
     """At the end there is a dump of every node that is up, with what it holds, and none of one that
     is down; what a node noted is in <node>/node.log."""
     yield from ask("role", ("leader", 41), node="n1")
@@ -743,7 +743,8 @@ def what_nodes_held_and_noted_is_kept() -> Telling:
     outcome = yield Over()
     ending, folder = outcome.ending, outcome.folder
     assert sorted(ending.dumps) == ["m1", "n1", "n2"], ending.dumps
-    assert ending.dumps["n1"].log == ["kept"] and ending.dumps["n1"] == ending.dumps["n2"]
+    dump = ending.dumps["n1"]
+    assert dump.state == ["kept"] and dump.log == ["kept"] * has_log and dump == ending.dumps["n2"]
     assert ending.dumps["m1"].digest != ending.dumps["n1"].digest
     assert ending.violation is None and not ending.unhealthy, ending
     if folder is not None:
@@ -804,4 +805,15 @@ PROMISES: Mapping[str, tuple[Promise, ...]] = {
         the_newest_members_are_seen,
         what_nodes_held_and_noted_is_kept,
     ),
+}
+
+# What is different where nodes are programs (Database), whichever driver runs them. None: it is not
+# promised.
+OF_PROGRAMS: Mapping[Promise, Promise | None] = {
+    a_wiped_node_starts_with_nothing: partial(a_wiped_node_starts_with_nothing, "files", 1),
+    what_nodes_held_and_noted_is_kept: partial(what_nodes_held_and_noted_is_kept, False),
+    a_node_with_a_damaged_record_does_not_start: None,  # nobody else knows a program's records
+    a_last_record_that_is_damaged_is_taken_for_torn: None,
+    the_newest_role_wins: None,  # programs are asked for their roles, and their last word counts
+    the_newest_members_are_seen: None,  # nobody asks them
 }

@@ -13,6 +13,7 @@ A list may end with one Act.
 
 from __future__ import annotations
 
+import pickle
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -79,30 +80,30 @@ class Told(Struct, frozen=True):
 
 
 class _Verbatim:
-    """A nemesis whose ops carry their actions, and whose completions carry view and outcomes."""
+    """A nemesis whose ops carry their actions, and whose completions carry view and outcomes; as
+    pickles, since a driver may have it in another process."""
 
     fs = frozenset({"act"})
-    needs: frozenset[type] = frozenset()
     asks: frozenset[str] = frozenset()
 
-    def __init__(self) -> None:
-        self.view: View | None = None
+    def __init__(self, needs: frozenset[type]) -> None:
+        self.needs = needs
+        self._view: View | None = None
 
     def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
-        self.view = view
-        actions: Sequence[Action] = op.value
+        self._view = view
+        actions: Sequence[Action] = pickle.loads(op.value)
         return actions
 
     def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
-        return structs.replace(op, value=list(outcomes))
+        return structs.replace(op, value=pickle.dumps((self._view, list(outcomes))))
 
 
 class _Teller:
     """Steps of a story: one command or list of commands at a time."""
 
-    def __init__(self, story: Story, concurrency: int, nemesis: _Verbatim) -> None:
+    def __init__(self, story: Story, concurrency: int) -> None:
         self.story = story()
-        self.nemesis = nemesis
         self.concurrency = concurrency
         self.ops: list[Op] = []
         self.processes = list(range(concurrency))
@@ -126,7 +127,8 @@ class _Teller:
         return ()
 
     def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
-        op = structs.replace(op, time=now, index=len(self.ops))
+        view, value = pickle.loads(op.value) if op.process == NEMESIS else (None, op.value)
+        op = structs.replace(op, time=now, index=len(self.ops), value=value)
         self.ops.append(op)
         process = op.process
         place = -1
@@ -134,9 +136,7 @@ class _Teller:
             place = process % self.concurrency
             if op.type == INFO:
                 self.processes[place] = process + self.concurrency
-        answer = (
-            op if place >= 0 else self.nemesis.view if isinstance(self.step, Look) else op.value
-        )
+        answer = op if place >= 0 else view if isinstance(self.step, Look) else value
         if not isinstance(self.step, Sequence):
             return self._go_on(answer, now)
         self.answers[place] = answer  # an Act of a list is its last item
@@ -174,7 +174,7 @@ class _Teller:
         actions = step.actions if isinstance(step, Act) else ()
         op = info(invoke("act", actions, process=NEMESIS, time=now), UNSET)
         self._record(op)
-        return Inject(op)
+        return Inject(structs.replace(op, value=pickle.dumps(actions)))
 
     def _record(self, op: Op) -> None:
         self.ops.append(structs.replace(op, index=len(self.ops)))
@@ -193,16 +193,18 @@ def tell(
     pipeline: int = 1,
     costs: Costs = NO_COSTS,
     hosts: str | tuple[str, ...] = "local",
+    needs: frozenset[type] = frozenset(),
 ) -> Told:
     """Run a story on this driver, with three nodes; raises what the story's own assertions raise. A
-    system that is not given by name can only be simulated."""
+    system that is not given by name can only be simulated. `needs` are the actions that the driver
+    has to be made ready for."""
     from weaklink.harness.build import system as build
 
     name = system if isinstance(system, str) else system.name
     spec = SystemSpec(name, 3, system_options or {})
     built = build(spec) if isinstance(system, str) else system
-    nemesis = _Verbatim()
-    teller = _Teller(story, concurrency, nemesis)
+    nemesis = _Verbatim(needs)
+    teller = _Teller(story, concurrency)
     setup = Setup(
         spec, built, nemesis, seed, concurrency, folder, options or {}, pipeline, costs, hosts
     )

@@ -19,6 +19,7 @@ from weaklink.harness.interpreter import Command
 from weaklink.harness.live.driver import LiveDriver
 from weaklink.harness.live.hosts.simulated import ask
 from weaklink.harness.op import Op
+from weaklink.harness.plan.model import Plan
 from weaklink.harness.world.wire import THEIRS, Step, commands, encode
 
 
@@ -48,9 +49,10 @@ class Steps:
 def main() -> None:
     """Drive the run that the world has."""
     os.environ["PYTHONPATH"] = os.environ.pop(THEIRS)  # all that is started here has the user's
-    plan, folder, lie = pickle.loads(ask("plan"))
-    test = build.test(replace(plan, driver="live", hosts="local"), lie)
-    setup = replace(test.setup, hosts="simulated", folder=folder)
+    setup, folder, lie = pickle.loads(ask("plan"))
+    if isinstance(setup, Plan):
+        setup = build.test(replace(setup, driver="live", hosts="local"), lie).setup
+    setup = replace(setup, hosts="simulated", folder=folder)
 
     def on_status(status: Status) -> None:
         ask("status", pickle.dumps(status))

@@ -44,19 +44,20 @@ def visible(environment: Mapping[str, str]) -> dict[str, str]:
 
 class WorldDriver:
     """Runs one test of a `plan` whose nodes are programs, in simulated time. Its clients are told
-    the `lie`."""
+    the `lie`. The controller builds the test again; without a plan it is sent the setup itself,
+    which then has to be picklable."""
 
     name = "sim"
     able = ACTIONS
 
-    def __init__(self, plan: Plan, lie: Lie | None = None) -> None:
+    def __init__(self, plan: Plan | None = None, lie: Lie | None = None) -> None:
         self._plan, self._lie = plan, lie
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """See harness.contracts.driver.Driver."""
         world = _world(setup)
         try:
-            run = _Run(world, steps, on_status, (self._plan, setup.folder, self._lie))
+            run = _Run(world, steps, on_status, (self._plan or setup, setup.folder, self._lie))
             ending = run.drive()
             if run.to_debug:
                 node, at = run.to_debug
@@ -90,11 +91,11 @@ class _Run:
         world: World,
         steps: Steps,
         on_status: Callable[[Status], None],
-        told: tuple[Plan, Path | None, Lie | None],
+        told: tuple[Plan | Setup, Path | None, Lie | None],
     ) -> None:
         self._world, self._steps, self._on_status = world, steps, on_status
         self._told = told
-        self.to_debug = told[0].debug  # until it was done
+        self.to_debug = told[0].debug if isinstance(told[0], Plan) else None  # until it was done
         self._started: dict[int, Process] = {}
         self._rng = stream(world.seed, "doom")
         self._ending: Ending | WeaklinkError | None = None

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.clock import MS, SECOND, US, Nanos
-from weaklink.harness.disturbance import Disturbances, Rules, bent
+from weaklink.harness.disturbance import Disturbance, Disturbances, Rules, bent
 from weaklink.harness.world.machine import Host, Item, Port, Process, Surroundings
 
 LOCAL = "127.0.0.1"
@@ -52,6 +52,7 @@ class Network(Disturbances):
         self.ports: dict[Any, Host] = {}  # who is reached at 127.0.0.1, from hosts without the port
         self._lent: dict[int, Host] = {}  # likewise, of ports that were lent
         self._paths: dict[str | bytes, int] = {}
+        self._arrives: dict[tuple[Host, Host], Nanos] = {}  # when the last packet of a link does
         self._last = LENT.stop
         self.passed = 0
         self.calls: dict[str, Callable[..., Any]] = {
@@ -72,18 +73,21 @@ class Network(Disturbances):
 
     # Links
 
-    def _takes(self, source: Host, target: Host) -> Nanos:
-        """How long something is on its way."""
+    def _usually(self, source: Host, target: Host) -> Nanos:
+        """How long something is on its way where nothing is wrong."""
         if source is target:
             return self._rng.randrange(*AT_HOME)
-        rules = self.link(source, target)
-        at = self._latency + int(self._rng.random() * self._jitter)
-        if rules.shapes:
-            while True:
-                at, copies, _ = bent(rules.shapes, at, self._rng.random)
-                if copies:
-                    break
-                at += AGAIN  # it is lost, and sent again
+        return self._latency + int(self._rng.random() * self._jitter)
+
+    def _takes(self, source: Host, target: Host) -> Nanos:
+        """How long a part of a connection is on its way: what is lost is sent again."""
+        at = self._usually(source, target)
+        shapes = [it for it in self.link(source, target).shapes if not _loses_all(it)]
+        while shapes:
+            at, copies, _ = bent(shapes, at, self._rng.random)
+            if copies:
+                break
+            at += AGAIN
         return at
 
     def link(self, source: Host, target: Host) -> Rules:
@@ -94,6 +98,9 @@ class Network(Disturbances):
         rules = self.link(source, target)
         if rules.cuts:
             rules.drop()
+        for shape in filter(_loses_all, rules.shapes):
+            shape.lost += 1
+            return True
         return bool(rules.cuts) or not target.is_up
 
     def _host(self, source: Host, kind: str, address: str, port: Any) -> Host | None:
@@ -128,7 +135,7 @@ class Network(Disturbances):
         held = host.ports.get((kind, port))
         if held is None:
             until, did_reuse = host.lingering.get(port, (0, True))
-            if until > self._world.now and not (reuses and did_reuse):
+            if kind == STREAM and until > self._world.now and not (reuses and did_reuse):
                 return None
             host.ports[kind, port] = Port(process.number, reuses, shares)
         elif (held.shares and shares) or (held.reuses and reuses and held.room is None):
@@ -298,11 +305,19 @@ class Network(Disturbances):
             hosts = [host for host in [self._host(here, DATAGRAM, *target)] if host is not None]
         source = (LOCAL if address == LOCAL else here.address), port
         for host in hosts:
-            if not self._is_cut(here, host):
-                when = self._world.now + self._takes(here, host)
-                self._world.at(when, self._deliver, here, host, ("packet", other, source, data))
+            if self._is_cut(here, host):
+                continue
+            when = self._world.now + self._usually(here, host)
+            when, copies, is_overtaken = bent(self.link(here, host).shapes, when, self._rng.random)
+            if copies and not is_overtaken:  # packets keep their order, unless a fault changes it
+                when = self._arrives[here, host] = max(when, self._arrives.get((here, host), 0))
+            for late in copies:
+                item = "packet", other, source, data
+                self._world.at(when + late, self._deliver, here, host, item)
 
     def _deliver(self, source: Host, host: Host, item: Item) -> None:
+        if self._is_cut(source, host):
+            return
         held = host.ports.get((DATAGRAM, item[1]))
         if held is None:  # who sent it hears so, if it asks
             host, item = source, ("unheard", item[2][1], item[1])
@@ -310,3 +325,8 @@ class Network(Disturbances):
         for number in sorted(set(held.holders if held else ())):
             if process := self._world.processes.get(number):
                 self._world.give(process, [item])
+
+
+def _loses_all(shape: Disturbance) -> bool:
+    """Whether it is as good as a cut."""
+    return bool(getattr(shape.action, "loss", 0) >= 1)

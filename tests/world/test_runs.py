@@ -119,3 +119,9 @@ def test_a_lie_is_told_to_the_clients_of_a_simulated_program() -> None:
 
 def test_drawn_plans_leave_a_program_its_number_of_nodes() -> None:
     assert {drawn([store()], seed).nodes for seed in range(1, 12)} == {1}
+
+
+def test_a_link_that_loses_everything_is_as_good_as_cut() -> None:
+    fault = {"fault": "packet", "targets": "n1", "loss": 1.0, "at": "500ms", "for": "1s"}
+    came = run(store(nemesis=fault))
+    assert came.exit == 0 and came.results["faults"].data["packet"]["lost"]
