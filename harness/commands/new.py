@@ -26,7 +26,8 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.doctor import PROGRAMS
 from weaklink.harness.error import UserError, WorldError
 from weaklink.harness.live.console import PIPELINE, Console
-from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
+from weaklink.harness.live.hosts.probe import seems_python
+from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.systems.external import guess
 
 KNOWN = re.compile(r"client|node|number|address|data|peers|members|each_peer|each_member|n\d+")
@@ -54,7 +55,7 @@ PLAN = """\
 # Every key is in docs/reference/plans.md.
 title: {name} {promise}
 system: {system}
-driver: live
+driver: {driver}
 workload: {workload}
 nodes: {nodes}
 nemesis:
@@ -62,6 +63,7 @@ nemesis:
 time_limit: 20s
 rate: 50
 """
+SIMULATED = "sim  # a seed gives the same run each time; `live` takes real time and real networks"
 PROMISES = {
     "register": "keeps its registers linearizable",
     "queue": "loses no job",
@@ -119,11 +121,18 @@ def new(command: Sequence[str], results: Path) -> int:
             say(_how_to_ask(name, system, seen))
             say(f"then try again: {again}")
             return EXIT_UNKNOWN
+    is_simulated = not plan.exists() and seems_python(command)
     if not plan.exists():
-        _write_plan(plan, name, system, nodes, seen)
+        _write_plan(plan, name, system, nodes, seen, SIMULATED if is_simulated else "live")
+    if is_simulated:
+        say(f"{name} is in Python, so it runs simulated: a failure can be replayed and stopped")
     flags = load.Flags(results=results, sets=("nemesis=[]", "time_limit=3s", "recovery=0s"))
     say(f"trying {plan} for 3 s, without faults")
     code = run.run([str(plan)], flags, json=False, report=None)
+    if code == EXIT_BROKEN and is_simulated:
+        plan.write_text(plan.read_text().replace(SIMULATED, "live"))
+        say(f"{name} cannot be simulated as it is. {plan} now says `driver: live`: trying again")
+        code = run.run([str(plan)], flags, json=False, report=None)
     if code == EXIT_WRONG:
         say(f"{name} is under test, and does not keep this promise even when nothing goes wrong.")
         say(f"If it promises less, say so in {plan}: docs/reference/workloads.md has what there is")
@@ -337,7 +346,9 @@ def _block(key: str, value: Any) -> list[str]:
     return [f"  {key}:", *(f"    {name}: {_yaml(part)}" for name, part in value.items())]
 
 
-def _write_plan(plan: Path, name: str, system: Path, nodes: int, seen: Seen | None) -> None:
+def _write_plan(
+    plan: Path, name: str, system: Path, nodes: int, seen: Seen | None, driver: str
+) -> None:
     workload = seen.found.workload if seen and seen.found else "register"
     forgets = seen is not None and seen.forgets
     faults = [KILL, PART] if nodes > 1 else [PAUSE if forgets else ALONE]
@@ -347,6 +358,7 @@ def _write_plan(plan: Path, name: str, system: Path, nodes: int, seen: Seen | No
         "name": name,
         "promise": PROMISES[workload],
         "system": f"../{system}",
+        "driver": driver,
         "workload": workload,
         "nodes": nodes,
     }

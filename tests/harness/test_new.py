@@ -11,7 +11,7 @@ import yaml
 
 from weaklink.harness.commands import new
 from weaklink.harness.error import WorldError
-from weaklink.harness.outcome import EXIT_UNKNOWN
+from weaklink.harness.outcome import EXIT_BROKEN, EXIT_UNKNOWN
 
 
 def test_nodes_that_need_n1_are_started_after_it(
@@ -26,3 +26,35 @@ def test_nodes_that_need_n1_are_started_after_it(
     monkeypatch.setattr(new, "_started", started)
     assert new.new(["sh", "-c", "exec db {client} {n1}"], tmp_path) == EXIT_UNKNOWN
     assert yaml.safe_load((tmp_path / "db.yaml").read_text())["first"] == "n1"
+
+
+@pytest.mark.parametrize(
+    ("command", "codes", "drivers"),
+    [
+        (["python3", "-m", "db"], [EXIT_UNKNOWN], ["sim"]),
+        (["./db"], [EXIT_UNKNOWN], ["sim"]),
+        (["sh", "-c", "exec ./db"], [EXIT_BROKEN, EXIT_UNKNOWN], ["sim", "live"]),
+        (["sleep"], [EXIT_BROKEN], ["live"]),
+    ],
+)
+def test_python_is_simulated_unless_that_breaks_off(
+    command: list[str],
+    codes: list[int],
+    drivers: list[str],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    tried = []
+
+    def run(plans: list[str], *_: Any, **__: Any) -> int:
+        tried.append(yaml.safe_load(Path(plans[0]).read_text())["driver"])
+        return codes[len(tried) - 1]
+
+    monkeypatch.chdir(tmp_path)
+    Path("db").write_text("#!/usr/bin/env python3\n")
+    Path("db").chmod(0o755)
+    for name in ("db", "sleep"):
+        Path(f"{name}.yaml").touch()  # so that nothing is started
+    monkeypatch.setattr(new.run, "run", run)
+    new.new([*command, "{client}"], tmp_path)
+    assert tried == drivers

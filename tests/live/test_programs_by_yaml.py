@@ -150,6 +150,7 @@ def test_a_new_program_is_under_test_by_its_command_alone(
     assert "Now with faults: weaklink run plans/kvd.yaml --test-count 5" in said
     plan = load_plan(tmp_path / "plans/kvd.yaml")  # whose system is in a file of its own
     assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["missing"] == 404
+    assert plan.driver == "sim" and "an old value is read                 noticed" in said
 
 
 def test_a_program_that_listens_elsewhere_is_told_where(

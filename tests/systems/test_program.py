@@ -495,3 +495,17 @@ def test_only_a_python_like_ours_finds_our_modules(
         assert str(Path(pytest.__file__).parents[1]) in found(like_ours)
         assert str(Path(os.__file__).parent) not in found(like_ours)
     assert found(tmp_path / "other/python3") == found(tmp_path / "venv/bin/python3") == ["theirs"]
+
+
+def test_a_module_that_a_command_names_is_found_where_weaklink_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    monkeypatch.chdir(tmp_path)
+    Path("shop").mkdir()
+    for name in ("app.py", "shop/tasks.py"):
+        Path(name).touch()
+    for command in ("uvicorn app:app", "celery --app=shop.tasks worker", "flask -A shop run"):
+        assert modules(command.split()) == {"PYTHONPATH": str(tmp_path)}
+    assert modules(["uvicorn", "other:app"]) == {"PYTHONPATH": ""}
+    assert modules(["uv", "run", "app.py"]) == {"PYTHONPATH": "", "UV_PROJECT": str(tmp_path)}

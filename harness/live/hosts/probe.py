@@ -29,6 +29,7 @@ PACKAGED = (  # where packages have their programs: PyPI's from its own folder o
     "/usr/lib/postgresql/*/bin",
 )
 PYTHON = re.compile(r"python[\d.]*")
+MODULE = re.compile(r"(?:-[\w-]+=)?(\w+)[\w.]*(?::.+)?")  # also in an option: --app=shop.tasks
 GALERA = Path("/usr/lib/galera/libgalera_smm.so")
 
 RULES = """
@@ -92,14 +93,42 @@ def path() -> str:
 
 
 def modules(command: Sequence[str]) -> dict[str, str]:
-    """The variable by which a program of the user's finds modules: a bare `python3` finds our
-    packages, too. One of another version, or of a virtual environment, has its own."""
+    """The variables by which a program of the user's finds modules, though it runs in a folder of
+    its own: those that are here, if the command names one (`uvicorn app:app`), and the project of
+    `uv run`. A bare `python3` finds our packages, too. One of another version, or of a virtual
+    environment, has its own."""
+    found = [os.environ.get("PYTHONPATH", "")]
     pythons = (which(word) for word in command if PYTHON.fullmatch(os.path.basename(word)))
-    if not any(python and _is_like_ours(python) for python in pythons):
-        return {"PYTHONPATH": os.environ.get("PYTHONPATH", "")}
-    library = sysconfig.get_path("stdlib")  # of which each Python needs its own
-    standard = "", library, f"{library}/lib-dynload"
-    return {"PYTHONPATH": os.pathsep.join(it for it in sys.path if it not in standard)}
+    if any(python and _is_like_ours(python) for python in pythons):
+        library = sysconfig.get_path("stdlib")  # of which each Python needs its own
+        found = [it for it in sys.path if it not in ("", library, f"{library}/lib-dynload")]
+    words = " ".join(command).split()
+    if any(map(_is_module_here, words[1:])):
+        found.insert(0, os.getcwd())
+    project = {"UV_PROJECT": os.environ.get("UV_PROJECT", os.getcwd())} if _has_uv(words) else {}
+    return {"PYTHONPATH": os.pathsep.join(filter(None, found)), **project}
+
+
+def _is_module_here(word: str) -> bool:
+    """Whether a word such as `shop.api:app` names a module or package of the current folder."""
+    named = MODULE.fullmatch(word)
+    if not named or word.endswith(".py"):
+        return False
+    return os.path.isfile(f"{named[1]}.py") or bool(glob(f"{named[1]}/*.py"))
+
+
+def _has_uv(words: Sequence[str]) -> bool:
+    return "uv" in map(os.path.basename, words)
+
+
+def seems_python(command: Sequence[str]) -> bool:
+    """Whether a command names a Python, `uv`, or a script for Python, also within a shell's."""
+    words = " ".join(command).split()
+    for file in filter(None, map(which, words)):
+        with open(file, "rb") as script:
+            if PYTHON.fullmatch(Path(file).name) or re.match(rb"#!.*\n?.*python", script.read(300)):
+                return True
+    return _has_uv(words)
 
 
 @functools.cache
