@@ -133,7 +133,7 @@ def test_every_program_is_ended_where_a_test_fails() -> None:
 
 
 def test_test_of_the_docs_fails_until_the_service_is_mended(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[2] / "docs/how-to/simulate.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/how-to/world.md").read_text()
     for name in ("notes.py", "test_notes.py"):
         found = re.search(rf"<!-- example: {name} -->\n```python\n(.*?)^```$", page, re.M | re.S)
         assert found
