@@ -123,6 +123,7 @@ class Beside(Process):
         self._awake = ""  # the thread that was awake at the last look
         self._files: dict[str, int] = {}  # of /proc, which stay open
         self._out: list[Item] = []
+        self.popen: subprocess.Popen[bytes] | None = None
         self._page: mmap.mmap | None = None
 
     def launch(

@@ -60,7 +60,3 @@ def main() -> None:
     except WeaklinkError as error:
         ending = error
     ask("over", pickle.dumps(ending))
-
-
-if __name__ == "__main__":
-    main()

@@ -8,12 +8,14 @@ import pickle
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from weaklink.harness.clock import show
+from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -36,7 +38,7 @@ from weaklink.harness.contracts.nemesis import (
     Terminate,
     Wipe,
 )
-from weaklink.harness.contracts.system import everyone
+from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.error import WeaklinkError, WorldError
 from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.plan.model import Plan
@@ -52,6 +54,9 @@ CHANGES = 8  # and syncs, before one of which that is
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
 PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
+CONTROLLER = "weaklink.harness.world.controller"
+# What it would import while it runs: imported first, its template has them.
+ROOMS = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
 
 
@@ -77,7 +82,7 @@ class WorldDriver:
         world = World(setup.seed, [*everyone(setup.system), CLIENTS])
         try:
             run = _Run(world, steps, on_status, (self._plan, setup.folder))
-            ending = run.drive()
+            ending = run.drive(_libraries(setup.system))
             if run.to_debug:
                 node, at = run.to_debug
                 why = f"{node} was not stopped: at {show(at)} it was down, or the run was over"
@@ -90,6 +95,13 @@ class WorldDriver:
             )
         finally:
             world.close()
+
+
+def _libraries(system: System) -> list[str]:
+    """The modules by which clients speak to a system, as far as they are installed."""
+    database = foreign(system)
+    parts = [database.part(name) for name in everyone(system)] if database else []
+    return sorted(filter(find_spec, {part.library.module for part in parts if part.library}))
 
 
 class _Run:
@@ -129,12 +141,13 @@ class _Run:
             "lead": self._lead,
         }
 
-    def drive(self) -> Ending:
-        """Run the controller to its end. Raises WorldError."""
+    def drive(self, libraries: Sequence[str]) -> Ending:
+        """Run the controller to its end, whose clients use these. Raises WorldError."""
         theirs = os.environ.get("PYTHONPATH", "")
         ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
         log = str(self._told[1] / "controller.log") if self._told[1] else ""
-        command = [sys.executable, "-m", "weaklink.harness.world.controller"]
+        needs = CONTROLLER, *ROOMS, *libraries
+        command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {CONTROLLER}.main()"]
         self._controller = self._world.start(CLIENTS, command, ours, log=log, name="the controller")
         self._world.run()
         if isinstance(self._ending, WeaklinkError):

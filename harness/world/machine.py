@@ -19,12 +19,12 @@ from typing import Any, Protocol
 
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.error import WorldError
-from weaklink.harness.world import confined
+from weaklink.harness.world import confined, template
 from weaklink.harness.world.disk import Disk
+from weaklink.harness.world.template import INSIDE, Fork
 
 EPOCH = 1_800_000_000 * SECOND  # what wall clocks show when the world begins: 2027-01-15
-INSIDE = Path(__file__).with_name("inside")
-VARIABLE, OWN_HOME = "WEAKLINK_WORLD", "WEAKLINK_HOME"
+OWN_HOME = "WEAKLINK_HOME"
 PATIENCE = 60.0  # real seconds for a turn
 ENDING = 5.0  # for a process that said that it ends
 
@@ -83,7 +83,7 @@ class Process:
 
     def __init__(self, number: int, host: Host, parent: int, name: str) -> None:
         self.number, self.host, self.parent, self.name = number, host, parent, name
-        self.popen: subprocess.Popen[bytes] | None = None
+        self.popen: subprocess.Popen[bytes] | Fork | None = None
         self.turns = 0
         self.has_been_in = False
         self.until: Nanos | None = None
@@ -113,16 +113,18 @@ class Process:
             "PYTHONPATH": path,
             "PYTHONHASHSEED": "0",
             "MALLOC_ARENA_MAX": "1",  # else threads draw lots for memory, and addresses differ
+            "OPENBLAS_NUM_THREADS": "1",  # numpy's threads would not take turns
         }
-        self._log = log or os.devnull
+        self._log, environment = log or os.devnull, {**environment, **ours}
         with open(self._log, "ab") as out:
-            self.popen = confined.popen(
+            forked = template.fork(command, environment, folder, self._log, self.host.wall)
+            self.popen = forked or confined.popen(
                 command,
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=out,
                 cwd=folder or None,
-                env={**environment, **ours},
+                env=environment,
                 start_new_session=True,
             )
         self.follow(self.popen.pid)

@@ -23,8 +23,9 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live.compile import built
 from weaklink.harness.rng import stream
 from weaklink.harness.world import confined
-from weaklink.harness.world.machine import INSIDE, PATIENCE, VARIABLE, Host, Item, Process
+from weaklink.harness.world.machine import PATIENCE, Host, Item, Process
 from weaklink.harness.world.tcp import AT_HOME, Network
+from weaklink.harness.world.template import INSIDE, VARIABLE
 
 FLOOR = Path(__file__).with_name("native") / "floor.c"
 PARTLY = "clocks, sleeps and connections of C code are not simulated"

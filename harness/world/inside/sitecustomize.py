@@ -6,7 +6,10 @@ import sys
 
 if os.environ.get("WEAKLINK_WORLD"):
     try:
-        import weaklink_inside  # noqa: F401
+        import weaklink_inside
+
+        if os.environ["WEAKLINK_WORLD"] != "template":  # whose forks come in
+            weaklink_inside.begin()
     except BaseException:  # after which Python would run the program all the same
         sys.excepthook(*sys.exc_info())
         os._exit(70)

@@ -24,6 +24,7 @@
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -59,6 +60,46 @@ static long hand_on(int what, int fd, const void *data, long size, long more) {
 static void *next(const char *name) {
     void *found = dlvsym(RTLD_NEXT, name, "GLIBC_2.3.2"); /* of two, dlsym may find the older one */
     return found ? found : dlsym(RTLD_NEXT, name);
+}
+
+/* Templates (template.py). While one imports, it counts who asks for a variable that it lacks. */
+
+char *weaklink_watched; /* their names, between signs: =A=B= */
+int64_t weaklink_looks;
+
+char *getenv(const char *name) {
+    size_t size = strlen(name);
+    for (char *at = weaklink_watched; at && at[1]; at = strchr(at + 1, '='))
+        weaklink_looks += !strncmp(at + 1, name, size) && at[size + 1] == '=';
+    for (char **one = environ; one && *one; one++)
+        if (!strncmp(*one, name, size) && (*one)[size] == '=') return *one + size + 1;
+    return NULL;
+}
+
+char weaklink_order[1 << 22];
+
+static void hear(void *into, int size) {
+    if (syscall(SYS_recvfrom, 0, into, size, MSG_WAITALL, NULL, NULL) != size) _exit(0);
+}
+
+/* Be told the size of an order and the order, and fork: only the child returns, with that size. Or be
+ * told a child's number, made negative, and say how it ended. This is no work for Python, whose
+ * memory would be another after each time. */
+int weaklink_serve(void) {
+    for (int told, said;;) {
+        hear(&told, sizeof told);
+        if (told < 0) {
+            waitpid(-told, &said, 0);
+        } else {
+            if (told > (int)sizeof weaklink_order) _exit(1);
+            hear(weaklink_order, told);
+            if ((said = fork()) < 0) _exit(1);
+            if (said) continue;
+            said = setsid();
+        }
+        syscall(SYS_write, 0, &said, sizeof said);
+        if (told > 0) return told;
+    }
 }
 
 /* C code may hold a lock while it waits for the world, and another thread that wants it has to give

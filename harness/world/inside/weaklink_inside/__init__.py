@@ -20,13 +20,8 @@ import types
 _BASIC = ("threading", "queue", "selectors", "socket", "subprocess", "tempfile", "random", "uuid")
 _early = [name for name in _BASIC if name in sys.modules]  # a .pth file came before us
 
-from weaklink_inside import line, clock  # noqa: E402, I001
-
-line.begin()
-clock.begin()
-
-from weaklink_inside import threads, sockets, files, waiting, disks, floor, processes  # noqa: E402, F401, I001
-from weaklink_inside import semaphores, modules  # noqa: E402, F401
+from weaklink_inside import line, clock, threads, sockets, files, waiting, disks  # noqa: E402, F401, I001
+from weaklink_inside import floor, processes, semaphores, modules  # noqa: E402, F401
 
 _OURS = {name for name in sys.modules if name.startswith(__name__)}
 
@@ -39,3 +34,11 @@ for _module in (os, time, select, signal, _socket, _thread):
 
 for _name in _early:  # they hold what was replaced since
     importlib.reload(sys.modules[_name])
+
+
+def begin():
+    """Come into the world, and be what it says."""
+    clock.begin(line.begin())
+    disks.begin()
+    floor.begin()
+    processes.begin()

@@ -24,7 +24,10 @@ OFFSET, DELTA, PERIOD, READS, OFF = range(5)  # words of the control file
 floor = ctypes.PyDLL(None)
 has_floor = hasattr(floor, "weaklink_now")
 join = floor.weaklink_join if has_floor else lambda: None  # for each thread that takes turns
-_now = _wall = _turn = None
+_now, _wall, _turn = (
+    ctypes.c_int64.in_dll(floor, "weaklink_" + name) if has_floor else ctypes.c_int64()
+    for name in ("now", "wall", "turn")
+)
 inner = (
     random.Random()
 )  # which thread goes on: ours, so that it does not disturb the program's chance
@@ -32,18 +35,14 @@ system = random.Random()  # all chance that a program would have from the system
 _obeyed = []  # control files, which must stay where they are
 
 
-def begin():
-    """Set the clock and the chance as the world says."""
-    global _now, _wall, _turn
+def begin(moment):
+    """Set the clock to this moment, and the chance as the world says."""
+    words = obey("clock", OFF + 1)
     if has_floor:
-        names = ("weaklink_now", "weaklink_wall", "weaklink_turn")
-        _now, _wall, _turn = (ctypes.c_int64.in_dll(floor, name) for name in names)
         join()
-        obey("clock", OFF + 1)
     else:
-        _now, _wall, _turn = ctypes.c_int64(), ctypes.c_int64(), ctypes.c_int64()
-        _replace_clocks(obey("clock", OFF + 1))
-    _now.value, _wall.value = line.first[0], line.me["wall"]
+        _replace_clocks(words)
+    _now.value, _wall.value = moment, line.me["wall"]
     seed(line.me["seed"])
 
 

@@ -8,7 +8,13 @@ from weaklink_inside import clock, line, threads
 TAKES = (50_000, 2_000_000)  # ns for a sync
 DELAY, SLOWED, WORDS = 0, 4, 6  # of the disk's control file, which is that of live nodes
 
-_words = clock.obey("disk", WORDS) or [0] * WORDS
+_words = [0] * WORDS
+
+
+def begin():
+    """Be as slow as the node's disk is told to be."""
+    global _words
+    _words = clock.obey("disk", WORDS) or _words
 
 
 def path(fd):

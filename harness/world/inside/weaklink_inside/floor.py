@@ -148,10 +148,14 @@ def leave():
             one.detach()
 
 
+def begin():
+    """Say which files are the node's data."""
+    if clock.has_floor and line.me["folder"]:
+        data = os.fsencode(os.path.realpath(line.me["folder"] + "/data"))
+        (ctypes.c_char * 4096).in_dll(clock.floor, "weaklink_data").value = data
+
+
 if clock.has_floor:
-    if line.me["folder"]:
-        _data = os.fsencode(os.path.realpath(line.me["folder"] + "/data"))
-        (ctypes.c_char * 4096).in_dll(clock.floor, "weaklink_data").value = _data
     _long, _int = ctypes.c_long, ctypes.c_int
     _callback = ctypes.CFUNCTYPE(_long, _int, _int, ctypes.c_void_p, _long, _long)(_hear)
     _called = ctypes.c_void_p.in_dll(clock.floor, "weaklink_call")

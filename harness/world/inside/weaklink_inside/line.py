@@ -14,16 +14,15 @@ import marshal
 import os
 
 VARIABLE = "WEAKLINK_WORLD"  # "DOOR:NUMBER": the door's path, and this process's number
+SMALL, LARGE = 4096, 1 << 18  # bytes that are read first, and then
 FIRST = 900  # of the descriptors that lines take, out of a program's way
 
 _read, _write, _exit, _close, _dup2 = os.read, os.write, os._exit, os.close, os.dup2
 _Socket, _UNIX, _STREAM = _socket.socket, _socket.AF_UNIX, _socket.SOCK_STREAM
 OURS = 1  # as the protocol, without which a process may have no sockets (see confined.py)
 
-door, _, _number = os.environ[VARIABLE].rpartition(":")
-process = int(_number)
+door, process = "", 0
 outbox = []  # what goes with the next frame
-first = None  # the first turn: (now, [settings])
 me = {}  # what the world says of this process: host, seed, names of others, ...
 fd = -1
 
@@ -41,20 +40,20 @@ def come_in(number):
     _write(fd, number.to_bytes(4, "little"))
 
 
-def _exactly(size):
+def read(fd):
+    """The next frame, after which nothing comes unasked."""
     data = b""
-    while len(data) < size:
-        part = _read(fd, size - len(data))
+    while len(data) < 4 or len(data) < 4 + int.from_bytes(data[:4], "little"):
+        part = _read(fd, LARGE if data else SMALL)
         if not part:
             _exit(0)  # the world has ended
         data += part
-    return data
+    return marshal.loads(data[4:])
 
 
-def say(kind, until=None):
-    """Send what is in the outbox, and why."""
-    frame = marshal.dumps((kind, until, outbox), 4)
-    outbox.clear()
+def write(fd, what):
+    """Send a frame."""
+    frame = marshal.dumps(what, 4)
     frame = len(frame).to_bytes(4, "little") + frame
     while frame:
         try:
@@ -63,9 +62,15 @@ def say(kind, until=None):
             _exit(0)  # the world has ended
 
 
+def say(kind, until=None):
+    """Send what is in the outbox, and why."""
+    write(fd, (kind, until, outbox))
+    outbox.clear()
+
+
 def hear():
     """Stand still until the next turn, or answer: `(now, items)`."""
-    return marshal.loads(_exactly(int.from_bytes(_exactly(4), "little")))
+    return read(fd)
 
 
 def ask(*question):
@@ -81,8 +86,9 @@ def note(sentence):
 
 
 def begin():
-    """Come in, and wait for the first turn, which brings the settings."""
-    global first
-    come_in(process)
-    first = hear()
-    me.update(first[1][0])
+    """Come in, and wait for the first turn, which brings the settings. Returns the time."""
+    global door, me
+    door, _, number = os.environ[VARIABLE].rpartition(":")
+    come_in(int(number))
+    now, [me] = hear()
+    return now

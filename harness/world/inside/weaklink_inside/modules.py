@@ -91,10 +91,15 @@ def _look():
 _cache, _INSTALLED = _loading.cache_from_source, (os.path.dirname(os.__file__), _OURS)
 
 
+def is_installed(path):
+    """Whether a module is of Python, of a package or ours, and none of the program's own."""
+    return path.startswith(_INSTALLED) or "-packages/" in path
+
+
 def _cache_of_installed(path, *args, **kwargs):
     """Where the compiled module is. The program's own are compiled each time: whether that was done
     before would decide where its objects are in memory, and the order of sets with it."""
-    if path.startswith(_INSTALLED) or "site-packages" in path:
+    if is_installed(path):
         return _cache(path, *args, **kwargs)
     raise NotImplementedError  # which the import system takes for "nowhere"
 

@@ -23,15 +23,29 @@ INSIDE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
 OURS = (line.VARIABLE, INHERITED, PRELOADED)  # variables that children who are real do not get
 
-_environment = {name: os.environ.pop(name) for name in OURS if name in os.environ}
-if os.environ.pop("WEAKLINK_HOME", None):  # what it writes there is its own, as on a new machine
-    if site.ENABLE_USER_SITE:
-        os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())
-    os.environ["HOME"] = os.environ["TMPDIR"]
+_environment = {}  # these, as they were given
 _children = {}  # real numbers, by those of the world
 _real_children = {}  # by number, the program
 _ended = []
-parent = line.me["parent"]
+parent = 0
+
+
+def begin():
+    """Take over what was left to this process by who has started it."""
+    global parent
+    _environment.update({name: os.environ.pop(name) for name in OURS if name in os.environ})
+    if os.environ.pop(
+        "WEAKLINK_HOME", None
+    ):  # what it writes there is its own, as on a new machine
+        if site.ENABLE_USER_SITE:
+            os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())
+        os.environ["HOME"] = os.environ["TMPDIR"]
+    parent = line.me["parent"]
+    files.is_shared = parent != 0
+    if parent:
+        files.take_over_standard()
+    for state in ast.literal_eval(_environment.pop(INHERITED, "[]")):
+        sockets.thaw(*state)
 
 
 def fork():
@@ -251,11 +265,6 @@ def end(code=None):
         _exit(code)
 
 
-files.is_shared = parent != 0
-if parent:
-    files.take_over_standard()
-for _state in ast.literal_eval(_environment.pop(INHERITED, "[]")):
-    sockets.thaw(*_state)
 sockets.items["child"] = _child_ended
 os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, end
 
@@ -275,6 +284,5 @@ atexit.register(end)
 os.cpu_count = lambda: 4
 os.sched_getaffinity = lambda pid: {0, 1, 2, 3}
 os.getloadavg = lambda: (0.0, 0.0, 0.0)
-_system = os.uname()
-_system = os.uname_result(("Linux", line.me["host"], "6.0", "#1", _system.machine))
-os.uname = lambda: _system
+_machine = os.uname().machine
+os.uname = lambda: os.uname_result(("Linux", line.me.get("host", ""), "6.0", "#1", _machine))
