@@ -207,8 +207,8 @@ def _before_main(name):
 
 
 def _import(statements, variables):
-    """Import as much of it as can be. A child tries it. If all was well, it goes on as the template;
-    else it says what is worth trying next. Returns the names of the modules."""
+    """Import as much of it as can be. A child tries. If all was well, it goes on as the template.
+    Else it says what is worth trying next. Returns the names of the modules."""
     for _ in range(ROUNDS):
         ours, theirs = files._pipe()
         if not (child := clock.floor.fork()):
