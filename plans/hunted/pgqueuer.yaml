@@ -1,0 +1,50 @@
+title: PgQueuer does each job that was committed
+description: >
+  Jobs of a worker that died are taken again once their heartbeat is old. A job that fails asks to
+  be tried again. The timeouts only make it quick.
+system:
+  services:
+    db: {postgres: {setup: "create table charged (id int)"}}
+    schema: &app
+      command: [pgq, --pg-dsn, "{db}", install]
+      once: true
+      environment: {DATABASE_URL: "{db}"}
+      files:
+        shop.py: |
+          import asyncio, os
+          from datetime import timedelta
+          import asyncpg
+          from pgqueuer import PgQueuer
+          from pgqueuer.errors import RetryRequested
+
+          async def main():
+              async with asyncpg.create_pool(os.environ["DATABASE_URL"], min_size=2) as pool:
+                  pgq = PgQueuer.from_asyncpg_pool(pool)
+
+                  @pgq.entrypoint("charge", concurrency_limit=4)
+                  async def charge(job):
+                      await asyncio.sleep(0.2)
+                      try:
+                          await pool.execute("insert into charged values ($1)", int(job.payload))
+                      except Exception as error:
+                          raise RetryRequested(delay=timedelta(seconds=1)) from error
+
+                  await pgq.run(dequeue_timeout=timedelta(seconds=2),
+                                heartbeat_timeout=timedelta(seconds=5))
+
+          asyncio.run(main())
+    worker: {<<: *app, command: [python3, shop.py], once: false, depends_on: schema,
+      restart: always, nodes: 2}
+workload:
+  operations:
+    order:
+      sql: >-
+        insert into pgqueuer (priority, status, entrypoint, payload)
+        values (0, 'queued', 'charge', convert_to('{id=unique}', 'utf8'))
+promises:
+  - each order is charged:
+      in the end: {sql: select id from charged, finds: "{order.id}", times: at least once, within: 60s}
+nemesis: {fault: kill, targets: [db, worker.one], interval: 2s}
+driver: sim
+time_limit: 10s
+rate: 10

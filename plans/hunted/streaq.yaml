@@ -1,0 +1,56 @@
+title: streaQ runs each task that it accepted, also one that waits for another
+description: >
+  Its documentation calls this pessimistic execution: a task stays in the queue until it has
+  succeeded or failed. `idle_timeout` only makes it quick.
+system:
+  services:
+    queue: {redis: {fsync: always}}
+    api: &app
+      command: [python3, shop.py, "{client}"]
+      environment: {REDIS_URL: "{queue}", PYTHONPATH: .}
+      restart: always
+      files:
+        shop.py: |
+          import asyncio, os, sys
+          from streaq import Worker
+
+          worker = Worker(redis_url=os.environ["REDIS_URL"], idle_timeout=5)
+
+          @worker.task(max_tries=None)
+          async def charge(id):
+              await asyncio.sleep(0.2)
+              await worker.redis.sadd("charged", [id])
+
+          @worker.task(max_tries=None)
+          async def ship(id):
+              await worker.redis.sadd("shipped", [id])
+
+          async def order(request):
+              id = await request.json()
+              charged = await charge.enqueue(id)
+              await ship.enqueue(id).start(after=charged.id)
+              return web.json_response(id)
+
+          async def connected(app):
+              async with worker:
+                  yield
+
+          if __name__ == "__main__":
+              from aiohttp import web
+              app = web.Application()
+              app.cleanup_ctx.append(connected)
+              app.router.add_post("/orders", order)
+              web.run_app(app, port=int(sys.argv[1]))
+    worker: {<<: *app, command: [streaq, run, "shop:worker"], nodes: 2}
+workload:
+  operations:
+    order: {post: /orders, json: "{id=unique}"}
+promises:
+  - each order is charged:
+      in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
+  - each order is shipped:
+      in the end: {redis: [SMEMBERS, shipped], finds: "{order.id}", within: 60s}
+nemesis: {fault: kill, targets: worker.one, interval: 2s}
+driver: sim
+time_limit: 10s
+rate: 10

@@ -1,0 +1,50 @@
+title: Taskiq does each job that it accepted, with the broker that acknowledges
+description: >
+  Its README recommends RedisStreamBroker where "data durability is required". `idle_timeout` only
+  makes it quick.
+system:
+  services:
+    queue: {redis: {fsync: always}}
+    api: &app
+      command: [python3, shop.py, "{client}"]
+      environment: {REDIS_URL: "{queue}", PYTHONPATH: .}
+      restart: always
+      files:
+        shop.py: |
+          import asyncio, os, sys
+          from aiohttp import web
+          from redis.asyncio import Redis, RedisError
+          from taskiq_redis import RedisStreamBroker
+
+          broker = RedisStreamBroker(os.environ["REDIS_URL"], idle_timeout=5000, consumer_id="0")
+          redis = Redis.from_url(os.environ["REDIS_URL"])
+
+          @broker.task(task_name="charge")
+          async def charge(id):
+              while True:
+                  await asyncio.sleep(0.2)
+                  try:
+                      return await redis.sadd("charged", id)
+                  except RedisError:
+                      continue
+
+          async def order(request):
+              await charge.kiq(await request.json())
+              return web.Response()
+
+          if __name__ == "__main__":
+              app = web.Application()
+              app.on_startup.append(lambda app: broker.startup())
+              app.router.add_post("/orders", order)
+              web.run_app(app, port=int(sys.argv[1]))
+    worker: {<<: *app, command: [taskiq, worker, "shop:broker", --workers, "1"], nodes: 2}
+workload:
+  operations:
+    order: {post: /orders, json: "{id=unique}"}
+promises:
+  - each order is charged:
+      in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
+nemesis: {fault: kill, targets: worker.one, interval: 2s}
+driver: sim
+time_limit: 10s
+rate: 10
