@@ -52,6 +52,7 @@ STALENESS = {
     INVALID: "a read is too far behind",
     UNKNOWN: "not known whether a read is too far behind",
 }
+PROMISE = {VALID: '"{}" holds', INVALID: '"{}" is broken', UNKNOWN: 'not known whether "{}" holds'}
 MODELS = {
     "linearizable": "linearizability",
     "zookeeper": "ZooKeeper's guarantee",
@@ -114,6 +115,8 @@ def _is_told(name: str, judgement: Judged) -> bool:
 
 def _say(name: str, judgement: Judged, *, stopped: bool) -> str:
     what = _TOLD[name][judgement.verdict] if name in _TOLD else f"{name} {judgement.verdict}"
+    if " " in name:  # a promise, which is a sentence
+        what = PROMISE[judgement.verdict].format(name)
     if name == "transactions":  # at the level that was asked for
         what = judgement.data.get("statement", what)
     if name == INVARIANTS and judgement.verdict == INVALID:

@@ -97,7 +97,8 @@ class Anomaly(Struct, frozen=True):
     says it in words; `seen` are the indices of lines that complete nothing (a watch event, the end
     of a session) and bear on it. `name` says in a few words what is wrong with the operation at
     `at`; `places` say of operations where in the system's own order they are ("zxid 1.35");
-    `notes` are lines to be read beside the picture, such as entries of the log.
+    `notes` are lines to be read beside the picture, such as entries of the log. The picture goes on
+    `until` then, where something that came after the core bears on it.
 
     `kind` is the kind of violation, as the algorithm that found it calls it. `verified` says
     whether the core was judged once more, alone, and found to contradict itself (None: nobody
@@ -126,6 +127,7 @@ class Anomaly(Struct, frozen=True):
     starts: tuple[str, ...] = ()
     attempts: tuple[Attempt, ...] = ()
     more: int = 0
+    until: Nanos | None = None
 
     @property
     def graph(self) -> nx.DiGraph[int]:

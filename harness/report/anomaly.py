@@ -337,10 +337,10 @@ def window(
     anomaly: Anomaly, calls: Mapping[int, Call], seen: Sequence[Nanos] = ()
 ) -> tuple[Nanos, Nanos]:
     """From a little before the core's first call to a little after its last return, with the times
-    of what was `seen`."""
+    of what was `seen` and the anomaly's `until`."""
     core = [calls[i] for i in core_of(anomaly, calls)]
     times = [call.invoke.time for call in core] + [e for c in core if (e := end_of(c)) is not None]
-    times += seen
+    times += seen if anomaly.until is None else [*seen, anomaly.until]
     first, last = min(times, default=anomaly.window[0]), max(times, default=anomaly.window[1])
     spare = max((last - first) // 10, 1)
     return first - spare, max(last, first) + spare

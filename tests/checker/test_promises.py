@@ -14,6 +14,7 @@ from weaklink.harness.drawn import operations
 from weaklink.harness.history import History
 from weaklink.harness.op import PROMISE, Op, fail, info, invoke, ok, seen
 from weaklink.harness.promise import promises
+from weaklink.harness.report.anomaly import window
 
 KINDS = operations({"order": {"post": "/", "json": {"id": "{unique}"}}})
 LATE = {"each order is there": {"in the end": {"sql": "select", "finds": "{order.id}"}}}
@@ -35,9 +36,12 @@ def answer(at: int, given: Any, asked: int | None = None, **more: Any) -> Op:
 
 def judged(promise: dict[str, Any], *ops: Op) -> Result:
     (made,) = promises([promise], KINDS)
+    return Kept(made).check(history_of(*ops), default_budget())
+
+
+def history_of(*ops: Op) -> History:
     lines = sorted(ops, key=lambda op: op.time)
-    history = History([replace(op, index=i) for i, op in enumerate(lines)])
-    return Kept(made).check(history, default_budget())
+    return History([replace(op, index=i) for i, op in enumerate(lines)])
 
 
 def test_what_was_answered_ok_has_to_be_there_and_what_nobody_knows_may_be() -> None:
@@ -48,6 +52,25 @@ def test_what_was_answered_ok_has_to_be_there_and_what_nobody_knows_may_be() -> 
     assert result.verdict == "invalid" and "1 of 1 missing: 1, still after 30 s" in result.cause
     (anomaly,) = result.anomalies
     assert anomaly.name == "missing" and anomaly.core == (0,)
+
+
+def test_picture_of_a_lost_order_goes_on_until_the_next_fault() -> None:
+    kills = [
+        Op(
+            index=0,
+            process="nemesis",
+            type="info",
+            f="kill",
+            time=at * SECOND,
+            value={"shape": who},
+        )
+        for at, who in ((5, "worker1"), (5, "worker1"), (9, "worker2"), (9, "worker2"))
+    ]
+    lines = [*order(0, 1, 1, ok), *kills, answer(20, [])]
+    (anomaly,) = judged(LATE, *lines).anomalies
+    assert anomaly.sentence.endswith("; kill worker1 came 3 s after the answer")
+    start, end = window(anomaly, {0: history_of(*lines).calls[0]})
+    assert start < 1 * SECOND and 5 * SECOND < end < 9 * SECOND
 
 
 def test_order_that_was_still_open_when_the_question_was_asked_need_not_be_there() -> None:

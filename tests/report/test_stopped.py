@@ -58,3 +58,8 @@ def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped
     assert verdicts("craq", whole, 2) == "craq: linearizable, as expected; faults unknown"
     assert reasons(whole) == [f"faults: {NOT_HEALED}"]
     assert f"faults: unknown ({NOT_HEALED})" in headline(rows(whole))[0]
+
+
+def test_terminal_quotes_a_promise_that_is_broken() -> None:
+    said = verdicts("api", {"each order is charged": Judged(INVALID, VALID)}, EXIT_WRONG)
+    assert said == 'api: "each order is charged" is broken, NOT as the plan expects'
