@@ -11,7 +11,7 @@ import pytest
 from weaklink.harness.world import template
 from weaklink.harness.world.world import World
 
-pytestmark = pytest.mark.needs("compiler")
+pytestmark = pytest.mark.needs("clocks of databases")  # a compiler
 
 PARTICULAR = {  # modules, and what each notes when it is imported
     "by_chance": "import random; it = random.random()",

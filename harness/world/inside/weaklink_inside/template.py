@@ -248,7 +248,8 @@ def _become(how, what, arguments, environment, folder, log):
         line._dup2(opened, fd)
         line._close(opened)
     os.chdir(folder)
-    os.environ.clear()
+    for name in os.environ.keys() - {"LC_CTYPE"}:  # which Python sets, where there is no locale
+        del os.environ[name]
     os.environ.update(environment)
     sys.argv[:] = arguments
     sys.argv = list(arguments)
