@@ -22,6 +22,7 @@ import threading
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from msgspec import Struct
 
@@ -120,7 +121,7 @@ class Template:
             os.killpg(self._popen.pid, signal.SIGKILL)
             self._popen.wait()
 
-    def _send(self, *what: object) -> None:
+    def _send(self, *what: Any) -> None:
         frame = marshal.dumps(what, 2)  # in later versions the bytes tell who else holds a value
         self._line.sendall(NUMBER.pack(len(frame)) + frame)
 
