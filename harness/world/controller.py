@@ -62,7 +62,3 @@ def main() -> None:
     except WeaklinkError as error:
         ending = error
     ask("over", pickle.dumps(ending), lie.told if lie else "")
-
-
-if __name__ == "__main__":
-    main()

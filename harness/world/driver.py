@@ -7,15 +7,17 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from weaklink.harness.clock import SECOND, show
+from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
-from weaklink.harness.contracts.system import everyone
+from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.error import WeaklinkError, WorldError
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.live.hosts.probe import path
@@ -34,6 +36,9 @@ OF_THE_WORLD = ("latency", "jitter", "fsync", "date")  # options, for which it h
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
 PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
+CONTROLLER = "weaklink.harness.world.controller"
+# What it would import while it runs: imported first, its template has them.
+ROOMS = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
 
 
@@ -58,7 +63,7 @@ class WorldDriver:
         world = _world(setup)
         try:
             run = _Run(world, steps, on_status, (self._plan or setup, setup.folder, self._lie))
-            ending = run.drive()
+            ending = run.drive(_libraries(setup.system))
             if run.to_debug:
                 node, at = run.to_debug
                 why = f"{node} was not stopped: at {show(at)} it was down, or the run was over"
@@ -71,6 +76,13 @@ class WorldDriver:
             )
         finally:
             world.close()
+
+
+def _libraries(system: System) -> list[str]:
+    """The modules by which clients speak to a system, as far as they are installed."""
+    database = foreign(system)
+    parts = [database.part(name) for name in everyone(system)] if database else []
+    return sorted(filter(find_spec, {part.library.module for part in parts if part.library}))
 
 
 def _world(setup: Setup) -> World:
@@ -119,12 +131,13 @@ class _Run:
             "lead": self._lead,
         }
 
-    def drive(self) -> Ending:
-        """Run the controller to its end. Raises WorldError."""
+    def drive(self, libraries: Sequence[str]) -> Ending:
+        """Run the controller to its end, whose clients use these. Raises WorldError."""
         theirs = os.environ.get("PYTHONPATH", "")
         ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
         log = str(self._told[1] / "controller.log") if self._told[1] else ""
-        command = [sys.executable, "-m", "weaklink.harness.world.controller"]
+        needs = CONTROLLER, *ROOMS, *libraries
+        command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {CONTROLLER}.main()"]
         self._controller = self._world.start(CLIENTS, command, ours, log=log, name="the controller")
         self._world.run()
         if isinstance(self._ending, WeaklinkError):

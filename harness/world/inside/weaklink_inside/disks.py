@@ -5,10 +5,15 @@ import os
 
 from weaklink_inside import clock, line, threads
 
-TAKES = line.me["fsync"] // 20, 2 * line.me["fsync"] + 1  # ns for a sync
 DELAY, SLOWED, WORDS = 0, 4, 6  # of the disk's control file, which is that of live nodes
 
-_words = clock.obey("disk", WORDS) or [0] * WORDS
+_words = [0] * WORDS
+
+
+def begin():
+    """Be as slow as the node's disk is told to be."""
+    global _words
+    _words = clock.obey("disk", WORDS) or _words
 
 
 def path(fd):
@@ -22,7 +27,8 @@ def sync(file, wait):
         clock.floor.weaklink_syncs(os.fsencode(file))
     if _words[DELAY]:
         _words[SLOWED] += 1
-    wait(clock.now() + clock.inner.randrange(*TAKES) + _words[DELAY])
+    takes = clock.inner.randint(line.me["fsync"] // 20, 2 * line.me["fsync"])
+    wait(clock.now() + takes + _words[DELAY])
     if line.me["is_kept"]:
         line.ask("sync", file)
 
