@@ -168,10 +168,11 @@ class Cluster:
         assert running is not None
         member.killed = True
         await member.measure()
-        await running.make(GONE)
+        point = await running.make(GONE)
         code = await self._let_go(member)
         await self.fabric.detach(node)
-        return {"signal": -code} if code < 0 else {"exit": code}
+        proof = {"signal": -code} if code < 0 else {"exit": code}
+        return {**proof, point: 1} if point else proof
 
     async def wipe(self, node: NodeId) -> dict[str, Any]:
         """Remove what a node that is down has persisted; the proof is how many records."""

@@ -333,12 +333,7 @@ class _Builder:
         place = place or self.place(node)
         if id(node) in self.around:
             return self.wrong(place, field, "refers to itself")
-        if len(self.around) == DEEPEST:
-            raise PlanError([f"{place}: {TOO_DEEP}"])
-        self.count += 1
-        if self.count > MOST_VALUES:
-            raise PlanError([f"{place}: a plan of more than {MOST_VALUES:,} values (aliases?)"])
-        self.around.append(id(node))
+        self.enter(node, place)
         if isinstance(node, yaml.MappingNode):
             result = self.mapping(node, field, place)
         elif isinstance(node, yaml.SequenceNode):
@@ -348,6 +343,14 @@ class _Builder:
             result = self.scalar(node, field, place)
         self.around.pop()
         return result
+
+    def enter(self, node: yaml.Node, place: Place) -> None:
+        if len(self.around) == DEEPEST:
+            raise PlanError([f"{place}: {TOO_DEEP}"])
+        self.count += 1
+        if self.count > MOST_VALUES:
+            raise PlanError([f"{place}: a plan of more than {MOST_VALUES:,} values (aliases?)"])
+        self.around.append(id(node))
 
     def place(self, node: yaml.Node) -> Place:
         return self.fixed or Place(self.source, node.start_mark.line + 1)
@@ -391,7 +394,9 @@ class _Builder:
                 if not isinstance(source, yaml.MappingNode) or id(source) in self.around:
                     self.wrong(place, field, "`<<` takes another mapping")
                 else:
-                    merged += source.value
+                    self.enter(source, place)  # it may merge others in itself
+                    merged += self.entries(source, field, place)
+                    self.around.pop()
         names = {key.value for key, _ in own if isinstance(key, yaml.ScalarNode)}
         return own + [(key, value) for key, value in merged if key.value not in names]
 

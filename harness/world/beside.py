@@ -2,7 +2,8 @@
 
 Its clock, timers, chance and connections are the world's (native/beside.c). In its turn it is
 given what has arrived, and real time passes until all of it sleeps. What it said meanwhile goes its
-simulated way. Nothing here knows which server it is."""
+simulated way. Now and then one of its processes is held in the middle of a request, while
+others go on. Nothing here knows which server it is."""
 
 from __future__ import annotations
 
@@ -21,7 +22,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.clock import Nanos
+from weaklink.harness.clock import MS, Nanos
 from weaklink.harness.error import WorldError
 from weaklink.harness.live import clocks, program_clocks
 from weaklink.harness.live.compile import built
@@ -32,13 +33,15 @@ from weaklink.harness.world.tcp import STREAM
 
 WAKE = signal.SIGRTMIN + 7  # who waits for a time, whose time has come
 SOURCE = Path(__file__).with_name("native") / "beside.c"
-HEAD, SLOT, SLOTS = struct.Struct("6q"), struct.Struct("4q"), 1000  # of the page in beside.c
-IS_FREE, IS_KEPT, READS = 16, 32, 40  # where these are
+HEAD, SLOT, SLOTS = struct.Struct("8q"), struct.Struct("4q"), 1000  # of the page in beside.c
+IS_FREE, IS_KEPT, READS, STEPS = 16, 32, 40, 48  # where these are
+BUSY = (0, 20_000, 2_000, 2_000)  # the most steps until a process is held; 0: this server never is
+HELD = (1 * MS, 3 * MS, 10 * MS, 30 * MS, 100 * MS)  # for how long
 MANY = 20  # files synced at a time, after which all are: a disk may always write what it has
 ROOM = 256 * 1024  # bytes that a client has not read, after which the server waits
 LUMP = 1 << 16  # bytes: who said less did not wait for room
 BACKLOG = 128  # clients that wait to be accepted, which they are at once
-LOOKS = 50  # in a row, before we make way for whoever else needs the processor
+NAP, LONGEST_NAP = 0.00002, 0.002  # seconds after a look that found it awake: longer each time
 
 # Numbers of its own for processes, which clients get to see; and no root, which PostgreSQL refuses.
 APART = (
@@ -125,6 +128,8 @@ class Beside(Process):
         self._out: list[Item] = []
         self.popen: subprocess.Popen[bytes] | None = None
         self._page: mmap.mmap | None = None
+        self._busy = 0  # one of BUSY
+        self._calm: Nanos | None = 0  # until when nobody is held; None: steps are being counted
 
     def launch(
         self,
@@ -192,6 +197,7 @@ class Beside(Process):
         assert self._page is not None
         struct.pack_into("2q", self._page, 0, now, self.host.wall + self._ahead(now))
         struct.pack_into("q", self._page, IS_KEPT, self.host.disk is not None)
+        self._plan_hold(now)
         self._ring(now)
         for item in items:
             if isinstance(item, dict):
@@ -206,6 +212,9 @@ class Beside(Process):
         if self.popen is None or self.popen.poll() is not None:
             yield "end", None, self._out
             return
+        steps, held = struct.unpack_from("2q", self._page, STEPS)
+        if self._calm is None and not steps:  # so a long statement is not held again and again
+            self._calm = now + 2 * held
         for name in os.listdir(self._folder):
             port = name.partition(":")[2]
             if port and int(port) not in self._ports:
@@ -218,6 +227,7 @@ class Beside(Process):
     def _begin(self, seed: str) -> None:
         self._rng = Random(seed)
         environment = {**self._environment, "WEAKLINK_CHANCE": str(self._rng.getrandbits(63))}
+        self._busy = self._rng.choice(BUSY)
         with open(self._log or os.devnull, "ab") as out:
             try:
                 self.popen = subprocess.Popen(
@@ -301,6 +311,14 @@ class Beside(Process):
             if alarm:
                 yield alarm, pid, signal.SIGALRM, at + 16
 
+    def _plan_hold(self, now: Nanos) -> None:
+        """Say after how many steps the next process is held, and for how long."""
+        assert self._page is not None
+        if self._busy and self._calm is not None and now >= self._calm:
+            steps, held = self._busy - self._rng.randrange(self._busy), self._rng.choice(HELD)
+            struct.pack_into("2q", self._page, STEPS, steps, held)
+            self._calm = None
+
     def _wake(self, pid: int, number: int, at: int) -> None:
         assert self._page is not None
         struct.pack_into("q", self._page, at, 0)
@@ -354,14 +372,15 @@ class Beside(Process):
         """Two looks at all threads in a row: all asleep, and none has run between. So there was a
         moment at which all slept. Raises WorldError where there is none."""
         assert self.popen is not None
-        end, looks, before = time.monotonic() + PATIENCE, 0, None
+        end, naps, before = time.monotonic() + PATIENCE, 0, None
         while self.popen.poll() is None:
             seen = self._look()
             if seen is not None and seen == before:
                 break
-            before, looks = seen, looks + 1
-            if looks > LOOKS:
-                time.sleep(0.0001)
+            before = seen
+            if seen is None:
+                naps += 1
+                time.sleep(min(naps * NAP, LONGEST_NAP))
             if time.monotonic() > end:
                 raise WorldError(f"{self.name} has not come to rest in {PATIENCE:g} s")
         if self._handle < 0 and 1 in self._pids:
@@ -377,9 +396,7 @@ class Beside(Process):
             while todo:
                 pid = todo.pop()
                 known = self._known.get(pid)
-                if known is None or known.switches != {
-                    thread: self._switched(thread) for thread in known.switches
-                }:
+                if known is None or not self._has_slept_on(known):
                     known = self._examined(pid)
                     if known == self._seen.get(pid):  # twice: the kernel may leave children out
                         self._known[pid] = known  # while others end
@@ -395,6 +412,15 @@ class Beside(Process):
         del pids[0]
         self._pids = pids
         return seen
+
+    def _has_slept_on(self, known: _Known) -> bool:
+        """Whether all threads of a process still wait somewhere, and none has run."""
+        for thread, switches in known.switches.items():
+            if self._read(f"{thread}/wchan") == b"0":  # it runs, is about to, or has ended
+                return False
+            if self._read(f"{thread}/{self._counts}") != switches:
+                return False
+        return True
 
     def _switched(self, thread: str) -> bytes:
         """How often a thread was switched, in terms of the kernel. Raises _Awake; also for one that

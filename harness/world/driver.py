@@ -30,8 +30,11 @@ from weaklink.harness.world.machine import OWN_HOME, Process
 from weaklink.harness.world.wire import THEIRS, step, told
 from weaklink.harness.world.world import World
 
-DOOMED = 0.5  # of the nodes that are killed, just before they change or sync a file
-CHANGES = 8  # and syncs, before one of which that is
+# When a node is killed: at once, just after it has sent something, or just before it changes or
+# syncs a file. These are the items that tell it so.
+SENDS, CHANGES = "doom sends", "doom"
+DOOMS = ("", SENDS, CHANGES, CHANGES)
+POINTS = 8  # of that kind, at one of which it is
 OF_THE_WORLD = ("latency", "jitter", "fsync", "date")  # options, for which it has its own defaults
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
@@ -214,21 +217,24 @@ class _Run:
         process = self._started[number]
         self._world.at(self._world.now, self._world.give, process, [("signal", signal)])
 
-    def _make(self, host: str, number: int, state: str) -> None:
+    def _make(self, host: str, number: int, state: str) -> str:
         if state == "gone":
             self._world.kill(self._started[number])
         elif state == "stopped":
             self._world.pause(self._world.hosts[host])
         else:
             self._world.at(self._world.now, self._world.resume, self._world.hosts[host])
+        return self._started[number].doomed
 
     def _doom(self, number: int) -> bool:
-        """Whether a node is to be killed when it changes its files, and not at once."""
+        """Whether a node is to be killed at a point of its work, and not at once."""
         process = self._started[number]
         is_up = process.number in self._world.processes and not process.host.is_paused
-        if not (is_up and self._world.floor and self._rng.random() < DOOMED):
+        kind = self._rng.choice(DOOMS) if is_up and not isinstance(process, Beside) else ""
+        if not kind:
             return False
-        item = "doom", self._rng.randint(1, CHANGES)
+        has_files = self._world.floor and any(Path(process.host.folder).glob("data/*"))
+        item = kind if has_files else SENDS, self._rng.randint(1, POINTS)
         for one in self._world.of(process.host):
             self._world.at(self._world.now, self._world.give, one, [item])
         return True

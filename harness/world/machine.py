@@ -100,6 +100,7 @@ class Process:
         self.patience: float | None = PATIENCE
         self.waiting: list[Item] = []
         self.code: int | None = None  # how it ended
+        self.doomed = ""  # at which point of its work it was killed, if at one
         self._log = os.devnull
         self._line: socket.socket | None = None
         self._started = -1  # pidfds, which are its own for ever, as numbers are not: of what was

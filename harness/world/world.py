@@ -357,10 +357,11 @@ class World:
             self.at(self.now + AT_HOME[0], self.give, target, [("signal", signal)])
         return True
 
-    def _doomed(self, process: Process) -> None:
+    def _doomed(self, process: Process, point: str) -> None:
         """It has come to the point at which it is to be killed, with all that it is a part of."""
         while process.parent:
             process = self.processes[process.parent]
+        process.doomed = point
         self.at(self.now, self.kill, process)
 
     def _sync(self, process: Process, path: str) -> None:

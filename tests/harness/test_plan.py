@@ -310,8 +310,9 @@ def test_variables_are_put_in_before_types_are_told_but_not_in_a_title(
 
 
 def test_merge_key_and_alias_are_taken_as_yaml_has_them(tmp_path: Path) -> None:
-    text = GOOD + "nemesis:\n  - &a {fault: kill, targets: one}\n  - {<<: *a, targets: all}\n"
-    one, other = load(tmp_path, text).nemesis
+    text = GOOD + "nemesis:\n  - &a {fault: kill, targets: one}\n  - &b {<<: *a, targets: all}\n"
+    one, other, third = load(tmp_path, text + "  - {<<: *b}\n").nemesis
+    assert third == other
     assert (one.options["targets"], other.options["targets"]) == ("one", "all")
     assert one.name == other.name == "kill"
 

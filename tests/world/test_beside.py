@@ -7,15 +7,19 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from weaklink.harness import build
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.live.hosts.probe import path
+from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Named, Plan
+from weaklink.harness.run import run_plan
 from weaklink.harness.world.beside import Beside
 from weaklink.harness.world.machine import Process
 from weaklink.harness.world.world import World
@@ -131,3 +135,46 @@ def test_shop_on_postgresql_and_valkey(bug: str, broken: list[str], tmp_path: Pa
     assert ("every check valid" in said) == (not broken), said
     assert [promise for promise in broken if promise not in said] == []
     assert "the same history, byte for byte" in weaklink("replay", "results/shop/latest")
+
+
+RACES = """
+system:
+  services:
+    db:
+      postgres:
+        setup: [create sequence s, create table gaps (n int), create table turns as select 0 as n]
+workload:
+  operations:
+    draw:
+      sql: >-
+        insert into gaps select max(n::int) - min(n::int) - 199
+        from (select nextval('s')::text as n from generate_series(1, 200)) as drawn
+    turn: {sql: update turns set n = n + 1}
+    look: {sql: select count(*) from pg_stat_activity}
+promises:
+  - nobody draws a number while another statement does:
+      always: {sql: select n from gaps where n > 0, finds: nothing}
+  - each turn is counted:
+      in the end: {sql: select n from turns, finds: "{turn.count}"}
+driver: sim
+rate: 100
+time_limit: 2s
+"""
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: postgres")
+def test_statements_of_postgresql_overlap_and_do_so_again(tmp_path: Path) -> None:
+    (tmp_path / "races.yaml").write_text(RACES)
+    races = build.load_plan(tmp_path / "races.yaml", to_run=True)
+
+    def run(seed: int, results: str) -> RunResult:
+        now = datetime.now(UTC)
+        return run_plan(replace(races, seed=seed), results=tmp_path / results, started=now)
+
+    first = next(came for seed in range(8) if (came := run(seed, "one")).failure)
+    wrong = [name for name, judged in first.results.items() if judged.verdict != "valid"]
+    assert wrong == ["nobody draws a number while another statement does"]
+    run(first.seed, "another")
+    one, other = (tmp_path / name / "races/latest/history.jsonl" for name in ("one", "another"))
+    assert one.read_bytes() == other.read_bytes()

@@ -203,3 +203,40 @@ def test_a_clock_that_drifts_takes_its_timers_along(tmp_path: Path) -> None:
     finally:
         world.close()
     assert ((tmp_path / "log").read_text(), round(world.now / 1e9)) == ("10\n", 8)
+
+
+HEARS = """
+import socket
+line, _ = socket.create_server(("", 7000)).accept()
+print(line.makefile().read())
+"""
+SENDS = """
+import ctypes, socket, struct, sys, time
+time.sleep(1)
+if sys.argv[1] == "C":
+    libc = ctypes.CDLL(None)
+    fd = libc.socket(socket.AF_INET, socket.SOCK_STREAM, 0)
+    libc.connect(fd, struct.pack("=H", 2) + struct.pack("!H4B8x", 7000, 10, 0, 0, 1), 16)
+    send = lambda data: libc.send(fd, data, len(data), 0)
+else:
+    send = socket.create_connection(("db", 7000)).send
+for request in b"a", b"b", b"c":
+    send(request)
+    print("goes on", flush=True)
+"""
+
+
+@pytest.mark.parametrize("language", ["Python", pytest.param("C", marks=needs_cc)])
+def test_doomed_process_is_killed_between_two_requests(language: str, tmp_path: Path) -> None:
+    world = World(1, ["db", "n1"])
+    try:
+        server = world.start("db", [sys.executable, "-c", HEARS], {}, log=str(tmp_path / "db"))
+        command = [sys.executable, "-c", SENDS, language]
+        client = world.start("n1", command, {}, log=str(tmp_path / "n1"))
+        world.at(10**9 // 2, world.give, client, [("doom sends", 2)])
+        world.ended = lambda ended: setattr(world, "is_over", ended is server)
+        world.run()
+    finally:
+        world.close()
+    assert (client.code, client.doomed) == (-9, "after sending")
+    assert [(tmp_path / name).read_text() for name in ("db", "n1")] == ["ab\n", "goes on\n"]

@@ -88,9 +88,10 @@ class Running(Protocol):
         """Send a signal to its group; to nobody if it has ended."""
         ...
 
-    async def make(self, state: str) -> None:
+    async def make(self, state: str) -> str | None:
         """Have it and all its descendants be STOPPED, RUNNING or GONE; returns once the machine
-        says that every one is. Raises TimeoutError."""
+        says that every one is. A host that chose a point of its work for the end says which.
+        Raises TimeoutError."""
         ...
 
     async def reap(self) -> int:

@@ -25,7 +25,7 @@ from weaklink.harness.live.hosts.host import GONE, CommandResult, Here, Host, Pi
 from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.live.network.fabric import Fabric
 
-DOOMED = 0.5  # seconds that a node has left to change its files, and to be killed then
+DOOMED = 0.5  # seconds that a node has left to send or to change its files, and to be killed then
 
 T = TypeVar("T")
 
@@ -131,14 +131,15 @@ class SimulatedRunning:
         """Send a signal."""
         ask("signal", self.pid, int(number))
 
-    async def make(self, state: str) -> None:
-        """Have its host stand still, or go on; or end it. Now and then the end comes in the midst
-        of changing its files, if it does that soon."""
+    async def make(self, state: str) -> str:
+        """Have its host stand still, or go on; or end it. Often the end comes between two requests
+        or two changes of its files, if it makes them soon."""
         if state == GONE and ask("doom", self.pid):
             with suppress(TimeoutError):
                 async with asyncio.timeout(DOOMED):
                     await self.ended.wait()
-        ask("make", self._host, self.pid, state)
+        point: str = ask("make", self._host, self.pid, state)
+        return point
 
     async def reap(self) -> int:
         """End it, and say how it ended."""

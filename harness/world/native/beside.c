@@ -17,12 +17,14 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/auxv.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -46,11 +48,14 @@ static struct page {
     volatile int64_t used;      /* slots */
     volatile int64_t is_kept;   /* what is synced, in case that power is cut */
     volatile int64_t reads;     /* of the wall clock */
+    volatile int64_t steps;     /* who takes the last of these is held; 0: nobody */
+    volatile int64_t held;      /* for so long */
     struct { volatile int64_t pid, wait, alarm, asks; } slot[SLOTS];
 } *page;
 static char folder[PATH_MAX];
 static int mine, owner; /* the slot of this process, and its number when it took that */
 static uint64_t chance;
+static __thread int is_at_work; /* on a request, and it is its turn */
 
 static void nothing(int number) { (void)number; }
 
@@ -136,12 +141,14 @@ static void ask(void) {
 
 #define WAIT(ns, call) ({ \
     int64_t span = (ns), due = page->now + span; \
-    int own = slot(); \
+    int own = slot(), was_at_work = is_at_work; \
+    is_at_work = 0; \
     if (span >= 0) page->slot[own].wait = due; \
     long result = (call); \
     if (span >= 0 && result < 0 && errno == EINTR && page->now >= due) result = 0; \
     page->slot[own].wait = 0; \
     ask(); \
+    is_at_work = was_at_work; \
     result; })
 
 int epoll_wait(int fd, struct epoll_event *events, int size, int ms) {
@@ -206,6 +213,13 @@ unsigned sleep(unsigned seconds) {
     return nanosleep(&span, NULL) ? 1 : 0;
 }
 
+int sem_wait(sem_t *semaphore) {
+    static int (*real)(sem_t *);
+    if (!real) real = dlsym(RTLD_NEXT, "sem_wait");
+    if (!page) return real(semaphore);
+    return sem_trywait(semaphore) ? WAIT(-1, real(semaphore)) : 0;
+}
+
 pid_t fork(void) {
     static pid_t (*real)(void);
     if (!real) real = dlsym(RTLD_NEXT, "fork");
@@ -230,6 +244,40 @@ int setitimer(__itimer_which_t which, const struct itimerval *restrict new,
     if (old) *old = (struct itimerval){0};
     page->slot[slot()].alarm = ns ? page->now + ns : 0;
     return 0;
+}
+
+/* Being held. A busy machine takes the processor away from a process in the middle of a statement, and
+ * others go on. Here that can happen at each step of the work on a request. A step is a copy that the
+ * program itself makes into its own memory, of which there are hundreds in a statement. Copies of
+ * libraries do not count: how many there are may depend on the processor. Nor do those into shared
+ * memory: others may wait for their end without ever sleeping. */
+
+ssize_t recv(int fd, void *into, size_t size, int flags) {
+    ssize_t got = syscall(SYS_recvfrom, fd, into, size, flags, NULL, NULL);
+    is_at_work = page && got > 0;
+    return got;
+}
+
+static int is_own(const void *at) { /* the program lies before its heap, all else elsewhere */
+    static uintptr_t first;
+    if (!first) first = getauxval(AT_PHDR);
+    return (uintptr_t)at >= first && at < sbrk(0);
+}
+
+static void hold(void) {
+    int error = errno;
+    sigset_t all_but_ours; /* who does not run hears of signals later */
+    sigfillset(&all_but_ours);
+    sigdelset(&all_but_ours, SIGNAL);
+    WAIT(page->held, syscall(SYS_ppoll, NULL, 0, NULL, &all_but_ours, 8));
+    errno = error;
+}
+
+void *memcpy(void *to, const void *from, size_t size) {
+    static void *(*volatile move)(void *, const void *, size_t) = memmove; /* or it is made memcpy */
+    if (is_at_work && page->steps && is_own(to) && is_own(__builtin_return_address(0)))
+        if (!--page->steps) hold();
+    return move(to, from, size);
 }
 
 /* Chance */

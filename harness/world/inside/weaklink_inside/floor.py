@@ -42,11 +42,7 @@ def _sync_file(file, is_ours):
 
 
 def _doomed(*_):
-    """The process has come to the point at which it is to be killed: the world does so."""
-    line.outbox.append(("doomed",))  # behind all that was sent before
-    while True:
-        line.say("wait")
-        line.hear()
+    line.doomed("before changing a file")
 
 
 def doom(changes):

@@ -85,6 +85,14 @@ def note(sentence):
     outbox.append(("note", sentence))
 
 
+def doomed(point):
+    """The process has come to the point at which it is to be killed: the world does so."""
+    outbox.append(("doomed", point))  # behind all that was sent before
+    while True:
+        say("wait")
+        hear()
+
+
 def begin():
     """Come in, and wait for the first turn, which brings the settings. Returns the time."""
     global door, me

@@ -153,6 +153,20 @@ def _taken(state, size):
     state.sent -= size
 
 
+_sends = 0  # after so many more the process is killed; 0: never
+
+
+def _doom(sends):
+    global _sends
+    _sends = sends
+
+
+def _sent():
+    if _sends == 1:
+        line.doomed("after sending")
+    _doom(max(0, _sends - 1))
+
+
 def _of_end(do):
     """Of a connection, unless it was closed meanwhile."""
 
@@ -170,6 +184,7 @@ items = {  # by name: what is done with it
     "over": _of_end(_over),
     "fail": _of_end(_failed),
     "taken": _of_end(_taken),
+    "doom sends": _doom,
     "knock": _knock,
     "packet": _packet,
     "unheard": _unheard,
@@ -583,6 +598,7 @@ class Socket:
         elif data and not state.is_shut:
             state.sent += len(data)
             line.outbox.append(("data", state.end, data))
+            _sent()
         return len(data)
 
     def sendall(self, data, flags=0):
