@@ -128,6 +128,8 @@ def run_plan(
     finally:
         if test.online:
             test.online.close()
+        if folder and plan.variables:
+            folder.hide(plan.variables)
     alarm = test.online.alarm if test.online else None
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:

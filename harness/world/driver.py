@@ -6,7 +6,8 @@ from __future__ import annotations
 import os
 import pickle
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.rng import stream
 from weaklink.harness.sim.options import Options
+from weaklink.harness.world.apart import Apart
 from weaklink.harness.world.beside import Beside
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.machine import OWN_HOME, Process
@@ -36,6 +38,9 @@ SENDS, CHANGES = "doom sends", "doom"
 DOOMS = ("", SENDS, CHANGES, CHANGES)
 POINTS = 8  # of that kind, at one of which it is
 OF_THE_WORLD = ("latency", "jitter", "fsync", "date")  # options, for which it has its own defaults
+ELSEWHERE = "elsewhere"  # in a run's folder: what was written to the machine's own folders
+NAMED = 5  # of the files that were written outside {data}
+OURS = {"data", "data.old", "backup", "node.log", "clock", "disk"}  # in the folder of a node
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
 PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
@@ -63,22 +68,24 @@ class WorldDriver:
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """See harness.contracts.driver.Driver."""
-        world = _world(setup)
-        try:
-            run = _Run(world, steps, on_status, (self._plan or setup, setup.folder, self._lie))
-            ending = run.drive(_libraries(setup.system))
-            if run.to_debug:
-                node, at = run.to_debug
-                why = f"{node} was not stopped: at {show(at)} it was down, or the run was over"
-                ending = msgspec.structs.replace(ending, notes=(*ending.notes, why))
-            figures = {"turns": world.turns, "trace_hash": world.fingerprint()}
-            return msgspec.structs.replace(
-                ending,
-                figures={**ending.figures, **figures},
-                notes=[*ending.notes, *world.notes],
-            )
-        finally:
-            world.close()
+        with closing(_world(setup)) as world:
+            folder = setup.folder or Path(world.folder, "run")
+            folder.mkdir(parents=True, exist_ok=True)
+            with closing(Apart(Path(world.folder), folder)) as apart:
+                run = _Run(world, steps, on_status, (self._plan or setup, folder, self._lie))
+                ending = run.drive(_libraries(setup.system))
+                world.end()
+                written = [*run.written(), *apart.collect(folder / ELSEWHERE)]
+        notes = [*ending.notes, *world.notes, *filter(None, [apart.lacks])]
+        if run.to_debug:
+            node, at = run.to_debug
+            notes.append(f"{node} was not stopped: at {show(at)} it was down, or the run was over")
+        if written:
+            more = f" and {len(written) - NAMED} more" * (len(written) > NAMED)
+            what = "written outside {data}, where no fault reaches it, and gone in the next run"
+            notes.append(f"{what}: {', '.join(written[:NAMED])}{more}")
+        figures = {"turns": world.turns, "trace_hash": world.fingerprint()}
+        return msgspec.structs.replace(ending, figures={**ending.figures, **figures}, notes=notes)
 
 
 def _libraries(system: System) -> list[str]:
@@ -106,12 +113,15 @@ class _Run:
         world: World,
         steps: Steps,
         on_status: Callable[[Status], None],
-        told: tuple[Plan | Setup, Path | None, Lie | None],
+        told: tuple[Plan | Setup, Path, Lie | None],
     ) -> None:
         self._world, self._steps, self._on_status = world, steps, on_status
         self._told = told
         self.to_debug = told[0].debug if isinstance(told[0], Plan) else None  # until it was done
         self._started: dict[int, Process] = {}
+        self._given: dict[
+            Path, set[str]
+        ] = {}  # the files that programs are given, by their folders
         self._rng = stream(world.seed, "doom")
         self._ending: Ending | WeaklinkError | None = None
         self._environment = visible({**os.environ, "PATH": path()})
@@ -138,7 +148,7 @@ class _Run:
         """Run the controller to its end, whose clients use these. Raises WorldError."""
         theirs = os.environ.get("PYTHONPATH", "")
         ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
-        log = str(self._told[1] / "controller.log") if self._told[1] else ""
+        log = str(self._told[1] / "controller.log")
         needs = CONTROLLER, *ROOMS, *libraries
         command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {CONTROLLER}.main()"]
         self._controller = self._world.start(CLIENTS, command, ours, log=log, name="the controller")
@@ -147,8 +157,16 @@ class _Run:
             raise self._ending
         if self._ending is None:
             what = f"the controller ended with code {self._controller.code}"
-            raise WorldError(f"{what}; its log: {log or 'none'}")
+            raise WorldError(f"{what}; its log: {log}")
         return self._ending
+
+    def written(self) -> Iterator[str]:
+        """What programs have left in their nodes' folders beside {data}, and in their homes."""
+        for folder, given in self._given.items():
+            yield from (f"{folder.name}/{it}" for it in sorted({*os.listdir(folder)} - given))
+            home = Path(self._world.folder, folder.name)
+            files = sorted(it.relative_to(home) for it in home.rglob("*") if it.is_file())
+            yield from (f"~/{file} of {folder.name}" for file in files)
 
     def _ended(self, process: Process) -> None:
         if process is self._controller:
@@ -204,6 +222,8 @@ class _Run:
         if "HOME" not in environment:
             given[OWN_HOME] = "yes"  # before, the user's may be needed to find Python
         kind = Beside if is_beside else Process
+        if not is_beside:
+            self._given.setdefault(Path(folder), {*OURS, *os.listdir(folder)})
         try:
             process = self._world.start(
                 host, command, given, folder=cwd, log=log, name=name, kind=kind

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 import os
 import pickle
-import shutil
 import sys
-import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -60,7 +58,6 @@ class Scene:
         self.is_closed = False
         self._world = World(seed, [], date=date)
         self._world.ended = self._ended
-        self._folder = Path(tempfile.mkdtemp(prefix="weaklink-output-"))
         self._programs: list[Program] = []
         self._cuts: list[str] = []
         self._paused: list[Host] = []
@@ -94,7 +91,7 @@ class Scene:
         else:
             name = Path(next((word for word in what if word.endswith(".py")), what[0])).name
         self._world.add_host(host)
-        log = self._folder / f"{len(self._programs) + 1}"
+        log = Path(self._world.folder, f"{len(self._programs) + 1}.log")
         process = self._world.start(host, what, given, folder=str(cwd), log=str(log), name=name)
         self._programs.append(Program(self._world, process, log))
         return self._programs[-1]
@@ -163,10 +160,10 @@ class Scene:
         if self.is_closed:
             return
         self.is_closed = True
-        self._world.close()
+        self._world.end()
         for program in self._programs:
             program.keep()
-        shutil.rmtree(self._folder, ignore_errors=True)
+        self._world.close()
 
     def __enter__(self) -> Scene:
         return self

@@ -6,6 +6,7 @@ So a seed gives the same run. All times are ns since the world began."""
 from __future__ import annotations
 
 import compileall
+import fcntl
 import hashlib
 import heapq
 import os
@@ -15,6 +16,7 @@ import tempfile
 import termios
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +30,7 @@ from weaklink.harness.world.tcp import AT_HOME, Network
 from weaklink.harness.world.template import INSIDE, VARIABLE
 
 FLOOR = Path(__file__).with_name("native") / "floor.c"
+PREFIX = "weaklink-world-"  # of its folder
 PARTLY = "clocks, sleeps and connections of C code are not simulated"
 ONLY_PYTHON = (
     "only Python programs can be simulated, without its options -I, -E and -S. "
@@ -76,9 +79,12 @@ class World:
         self._coming: list[Process] = []
         self._modes: list[Any] = []  # of the terminal, before somebody debugged in it
         self._trace = hashlib.sha256()
-        self._folder = tempfile.mkdtemp(prefix="weaklink-world-")
+        _sweep()
+        self.folder = tempfile.mkdtemp(prefix=PREFIX)
+        self._lock = os.open(self.folder, os.O_RDONLY)
+        fcntl.flock(self._lock, fcntl.LOCK_EX)
         self._door = socket.socket(socket.AF_UNIX)
-        self._door.bind(f"{self._folder}/door")
+        self._door.bind(f"{self.folder}/door")
         self._door.listen(64)
         self._does: dict[str, Callable[..., Any]] = {
             "doomed": self._doomed,
@@ -115,18 +121,23 @@ class World:
         """Of all that processes were told, and when."""
         return self._trace.hexdigest()[:16]
 
-    def close(self) -> None:
+    def end(self) -> None:
         """End every process."""
         for process in list(self.processes.values()):
             process.bury()
         self.processes.clear()
+
+    def close(self) -> None:
+        """End every process, and take its `folder` away."""
+        self.end()
         if self._modes:  # who is ended while somebody types leaves it without an echo
             termios.tcsetattr(0, termios.TCSADRAIN, self._modes)
         for host in self.hosts.values():
             if host.disk:
                 host.disk.close()
         self._door.close()
-        shutil.rmtree(self._folder, ignore_errors=True)
+        _remove(self.folder)
+        os.close(self._lock)
 
     # Processes
 
@@ -153,11 +164,11 @@ class World:
         """Start a program on a host. Raises WorldError where it is not of that kind: a Process
         runs Python."""
         process = self._new(self.hosts[host], 0, name or host, kind)
-        temporary = f"{self._folder}/{host}"
+        temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
         below = self.floor, environment.get("LD_PRELOAD")
         ours = {
-            VARIABLE: f"{self._folder}/door:{process.number}",
+            VARIABLE: f"{self.folder}/door:{process.number}",
             "LD_PRELOAD": ":".join(filter(None, below)),
         }
         try:
@@ -384,3 +395,23 @@ class World:
     def _quit(self, process: Process) -> None:
         """Who debugs it has seen enough."""
         raise KeyboardInterrupt
+
+
+def _sweep() -> None:
+    """Take away the folders of this user's worlds that were killed. One that lives has locked its
+    own since before it had a door."""
+    for folder in Path(tempfile.gettempdir()).glob(f"{PREFIX}*"):
+        with suppress(OSError), ExitStack() as stack:
+            lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+            stack.callback(os.close, lock)
+            if os.fstat(lock).st_uid == os.geteuid() and (folder / "door").is_socket():
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                _remove(str(folder))
+
+
+def _remove(folder: str) -> None:
+    """Also what an overlay has left, which is closed even to its owner."""
+    for closed in Path(folder).glob("apart/*.work/work"):
+        with suppress(OSError):
+            closed.chmod(0o700)
+    shutil.rmtree(folder, ignore_errors=True)

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from weaklink.harness import build
+from weaklink.harness.error import PlanError
 from weaklink.harness.explore import drawn
 from weaklink.harness.lies import LIES
 from weaklink.harness.lies.client import Lie
@@ -63,7 +66,8 @@ def store(first: str = "", each: str = "", system: Any = None, **more: Any) -> P
         "recovery": "0s",
         "require": {"during_faults": 0},
     }
-    return build.load_plan({**plan, **more}, to_run=True)
+    Path("plan.yaml").write_text(yaml.safe_dump({**plan, **more}))
+    return build.load_plan(Path("plan.yaml"), to_run=True)
 
 
 def run(plan: Plan, keep: str = "history", lie: Lie | None = None) -> RunResult:
@@ -125,3 +129,37 @@ def test_a_link_that_loses_everything_is_as_good_as_cut() -> None:
     fault = {"fault": "packet", "targets": "n1", "loss": 1.0, "at": "500ms", "for": "1s"}
     came = run(store(nemesis=fault))
     assert came.exit == 0 and came.results["faults"].data["packet"]["lost"]
+
+
+def test_what_is_written_outside_its_data_is_kept_apart_and_named(tmp_path: Path) -> None:
+    Path("old").write_text("old")
+    Path("gone").touch()
+    writes = f"""
+import sqlite3, subprocess
+open("mine", "w").close(), open(os.path.expanduser("~/.mine"), "w").close()
+os.chdir({str(tmp_path)!r})
+sqlite3.connect("db").execute("create table t (x)")
+open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"])
+"""
+    came = run(store(writes, time_limit="100ms"))
+    if why := [note for note in came.notes if "stays after the run" in note]:
+        pytest.skip(why[0])
+    assert sorted(os.listdir()) == ["gone", "old", "plan.yaml", "results", "store.py"]
+    assert (Path("old").read_text(), log(came)) == ("old", "old, new")
+    assert Path(f"{came.folder}/elsewhere/{tmp_path}/old").read_text() == "old, new"
+    named = f"n1/mine, ~/.mine of n1, {tmp_path}/db, {tmp_path}/gone, {tmp_path}/old"
+    assert any(note.endswith(f"gone in the next run: {named}") for note in came.notes)
+
+
+def test_a_secret_is_given_again_and_in_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TOKEN", "s3cret")
+    monkeypatch.setenv("UNNAMED", "1")
+    first = "print(os.environ['KEY'][::-1], 'UNNAMED' in os.environ, flush=True)"
+    environment = {"FIRST": first, "EACH": "", "KEY": "${TOKEN}"}
+    command = [sys.executable, "store.py", "{client}", "{data}", "--key=${TOKEN}"]
+    came = run(store(system={"environment": environment, "command": command}, time_limit="100ms"))
+    assert came.folder and log(came) == "terc3s False\n"
+    assert not [f for f in came.folder.rglob("*") if f.is_file() and b"s3cret" in f.read_bytes()]
+    monkeypatch.delenv("TOKEN")
+    with pytest.raises(PlanError, match="TOKEN"):
+        build.load_plan(came.folder / "plan.yaml", to_run=True)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -154,3 +156,18 @@ def test_the_date_can_be_set() -> None:
         program = world.start([sys.executable, "-c", tells], host="a")
         world.run(until=program)
     assert program.output.startswith("2032-01-01 00:00:01")
+
+
+def test_the_folder_of_a_world_that_was_killed_goes_when_the_next_one_begins(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with tempfile.TemporaryDirectory() as folder:  # short enough for a socket
+        monkeypatch.setenv("TMPDIR", folder)
+        monkeypatch.setattr(tempfile, "tempdir", folder)
+        with weaklink.world():
+            living = os.listdir(folder)
+            killed = "import os, weaklink; world = weaklink.world(); os._exit(0)"
+            subprocess.run([sys.executable, "-c", killed], check=True)
+            assert len(os.listdir(folder)) == 2
+            weaklink.world().close()
+            assert os.listdir(folder) == living

@@ -39,6 +39,7 @@ for _name in _early:  # they hold what was replaced since
 def begin():
     """Come into the world, and be what it says."""
     clock.begin(line.begin())
+    files.begin()
     disks.begin()
     floor.begin()
     processes.begin()

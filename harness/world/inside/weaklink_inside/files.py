@@ -2,6 +2,7 @@
 Pipes and socketpairs are real too, but who waits for one lets the world go on meanwhile."""
 
 import builtins
+import ctypes
 import errno
 import fcntl
 import io
@@ -18,11 +19,36 @@ _getsid = os.getsid
 _listdir, _scandir, _open_real, _Poll = os.listdir, os.scandir, io.open, select.poll
 PIECE = 4096  # bytes that a pipe with any room takes at once
 LOOKS = 1_000_000  # ns between looks whether a file is still locked
+RIGHTS = 0x20080522  # the version of capset(2)
 
+_library = clock.floor
 pipes = set()  # descriptors of ours
 direct = set()  # those that lead to programs which are not simulated, and their pidfds
 _hoped, _silent = set(), set()  # of these: who is waited for, and who has said nothing for a second
 is_shared = False  # other processes of this host may hold our pipes, too
+
+
+def begin():
+    """See the files as all programs of this world do, where it keeps their changes apart
+    (harness/world/apart.py). The calls are the same where it does not: so is memory then."""
+    view, here = os.path.join(os.path.dirname(line.door), "ns"), os.getcwdb()
+    for kind in ("user", "mnt"):
+        fd = _library.open(os.fsencode(f"{view}/{kind}"), os.O_RDONLY)
+        is_in = not _library.setns(fd, 0)
+        _library.close(fd)
+    _library.chdir(here)
+    rights = (ctypes.c_uint32 * 8)(RIGHTS)  # none: a user namespace has given it all
+    _library.capset(rights, ctypes.byref(rights, 8) if os.geteuid() else None)
+    if not is_in and os.path.islink(view) and not _is_within(view):
+        line.note("what it writes outside {data} stays after the run")
+
+
+def _is_within(view):
+    """Whether it has inherited this."""
+    try:
+        return os.readlink(f"{view}/mnt") == os.readlink("/proc/self/ns/mnt")
+    except OSError:
+        return False
 
 
 def state(fd):
