@@ -17,6 +17,7 @@ LIMIT = 10.0  # seconds for an answer
 TOGETHER = 10  # questions of one promise that are open at a time
 MOST = 10  # times as long as a plan says, for who catches up
 AGAIN = 0.5  # seconds until a promise is asked for again that does not hold yet
+SELDOM = 0.2  # or this share of the time that has passed: a simulated wait costs only its questions
 
 
 class Questions:
@@ -52,9 +53,13 @@ class Questions:
             await asyncio.sleep(promise.every / SECOND)
 
     async def ask_in_the_end(self) -> None:
-        """Ask for what has to hold in the end, until it does or its time is over."""
+        """Ask for what has to hold in the end, until it does or its time is over. Then ask once
+        more for what always has to hold: work is often done twice while a system catches up."""
         late = [promise for promise in self._promises if promise.when == IN_THE_END]
         await asyncio.gather(*map(self._until_it_holds, late))
+        for promise in self._promises:
+            if promise.when == ALWAYS:
+                self._observed(await self._asked(promise))
 
     async def _until_it_holds(self, promise: Promise) -> None:
         begun = self._clock.now()
@@ -70,7 +75,7 @@ class Questions:
             if not (broken or "error" in line.value) or now >= until:
                 self._observed(line)
                 return
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(max(AGAIN, min(SELDOM * (now - begun), until - now) / SECOND))
 
     async def _asked(self, promise: Promise) -> Op:
         """Ask once; the line that says what came of it."""

@@ -363,6 +363,8 @@ class Beside(Process):
                 time.sleep(0.0001)
             if time.monotonic() > end:
                 raise WorldError(f"{self.name} has not come to rest in {PATIENCE:g} s")
+        else:  # it has ended, so nobody is left to be woken
+            self._pids = {}
         if self._handle < 0 and 1 in self._pids:
             self._handle = os.pidfd_open(self._pids[1])
 

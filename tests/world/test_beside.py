@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from weaklink.harness import build
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.plan.model import Named, Plan
+from weaklink.harness.run import run_plan
 from weaklink.harness.world.beside import Beside
 from weaklink.harness.world.machine import Process
 from weaklink.harness.world.world import World
@@ -96,6 +98,27 @@ def test_databases_that_connect_to_others_are_refused(name: str) -> None:
 @pytest.mark.parametrize("name", ["postgres", "redis", "valkey"])
 def test_a_single_one_may_stand_beside(name: str) -> None:
     assert "driver" not in dict(build.validate(plan(system=Named(name), nodes=1)))
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: postgres")
+def test_postgresql_that_is_asked_to_end_comes_back(tmp_path: Path) -> None:
+    restart = {
+        "fault": "restart",
+        "targets": "all",
+        "at": "1s",
+        "for": "100ms",
+        "every": "1s",
+        "each": "10ms",
+    }
+    given = {"system": "postgres", "nodes": 1, "workload": "register", "nemesis": restart}
+    file = tmp_path / "plan.yaml"
+    given |= {"driver": "sim", "time_limit": "5s", "rate": 5, "require": {"during_faults": 0}}
+    file.write_text(yaml.safe_dump(given))
+    came = run_plan(
+        build.load_plan(file), results=tmp_path, started=datetime.now(UTC), keep="wrong"
+    )
+    assert came.exit == 0, came.notes
 
 
 HURT = [
