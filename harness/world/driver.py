@@ -7,15 +7,17 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from weaklink.harness.clock import SECOND, show
+from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
-from weaklink.harness.contracts.system import everyone
+from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.error import WeaklinkError, WorldError
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.live.hosts.probe import path
@@ -28,12 +30,18 @@ from weaklink.harness.world.machine import OWN_HOME, Process
 from weaklink.harness.world.wire import THEIRS, step, told
 from weaklink.harness.world.world import World
 
-DOOMED = 0.5  # of the nodes that are killed, just before they change or sync a file
-CHANGES = 8  # and syncs, before one of which that is
+# When a node is killed: at once, just after it has sent something, or just before it changes or
+# syncs a file. These are the items that tell it so.
+SENDS, CHANGES = "doom sends", "doom"
+DOOMS = ("", SENDS, CHANGES, CHANGES)
+POINTS = 8  # of that kind, at one of which it is
 OF_THE_WORLD = ("latency", "jitter", "fsync", "date")  # options, for which it has its own defaults
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
 PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
+CONTROLLER = "weaklink.harness.world.controller"
+# What it would import while it runs: imported first, its template has them.
+ROOMS = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
 
 
@@ -58,7 +66,7 @@ class WorldDriver:
         world = _world(setup)
         try:
             run = _Run(world, steps, on_status, (self._plan or setup, setup.folder, self._lie))
-            ending = run.drive()
+            ending = run.drive(_libraries(setup.system))
             if run.to_debug:
                 node, at = run.to_debug
                 why = f"{node} was not stopped: at {show(at)} it was down, or the run was over"
@@ -71,6 +79,13 @@ class WorldDriver:
             )
         finally:
             world.close()
+
+
+def _libraries(system: System) -> list[str]:
+    """The modules by which clients speak to a system, as far as they are installed."""
+    database = foreign(system)
+    parts = [database.part(name) for name in everyone(system)] if database else []
+    return sorted(filter(find_spec, {part.library.module for part in parts if part.library}))
 
 
 def _world(setup: Setup) -> World:
@@ -119,12 +134,13 @@ class _Run:
             "lead": self._lead,
         }
 
-    def drive(self) -> Ending:
-        """Run the controller to its end. Raises WorldError."""
+    def drive(self, libraries: Sequence[str]) -> Ending:
+        """Run the controller to its end, whose clients use these. Raises WorldError."""
         theirs = os.environ.get("PYTHONPATH", "")
         ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
         log = str(self._told[1] / "controller.log") if self._told[1] else ""
-        command = [sys.executable, "-m", "weaklink.harness.world.controller"]
+        needs = CONTROLLER, *ROOMS, *libraries
+        command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {CONTROLLER}.main()"]
         self._controller = self._world.start(CLIENTS, command, ours, log=log, name="the controller")
         self._world.run()
         if isinstance(self._ending, WeaklinkError):
@@ -201,21 +217,24 @@ class _Run:
         process = self._started[number]
         self._world.at(self._world.now, self._world.give, process, [("signal", signal)])
 
-    def _make(self, host: str, number: int, state: str) -> None:
+    def _make(self, host: str, number: int, state: str) -> str:
         if state == "gone":
             self._world.kill(self._started[number])
         elif state == "stopped":
             self._world.pause(self._world.hosts[host])
         else:
             self._world.at(self._world.now, self._world.resume, self._world.hosts[host])
+        return self._started[number].doomed
 
     def _doom(self, number: int) -> bool:
-        """Whether a node is to be killed when it changes its files, and not at once."""
+        """Whether a node is to be killed at a point of its work, and not at once."""
         process = self._started[number]
         is_up = process.number in self._world.processes and not process.host.is_paused
-        if not (is_up and self._world.floor and self._rng.random() < DOOMED):
+        kind = self._rng.choice(DOOMS) if is_up and not isinstance(process, Beside) else ""
+        if not kind:
             return False
-        item = "doom", self._rng.randint(1, CHANGES)
+        has_files = self._world.floor and any(Path(process.host.folder).glob("data/*"))
+        item = kind if has_files else SENDS, self._rng.randint(1, POINTS)
         for one in self._world.of(process.host):
             self._world.at(self._world.now, self._world.give, one, [item])
         return True

@@ -23,8 +23,9 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live.compile import built
 from weaklink.harness.rng import stream
 from weaklink.harness.world import confined
-from weaklink.harness.world.machine import EPOCH, INSIDE, PATIENCE, VARIABLE, Host, Item, Process
+from weaklink.harness.world.machine import EPOCH, PATIENCE, Host, Item, Process
 from weaklink.harness.world.tcp import AT_HOME, Network
+from weaklink.harness.world.template import INSIDE, VARIABLE
 
 FLOOR = Path(__file__).with_name("native") / "floor.c"
 PARTLY = "clocks, sleeps and connections of C code are not simulated"
@@ -356,10 +357,11 @@ class World:
             self.at(self.now + AT_HOME[0], self.give, target, [("signal", signal)])
         return True
 
-    def _doomed(self, process: Process) -> None:
+    def _doomed(self, process: Process, point: str) -> None:
         """It has come to the point at which it is to be killed, with all that it is a part of."""
         while process.parent:
             process = self.processes[process.parent]
+        process.doomed = point
         self.at(self.now, self.kill, process)
 
     def _sync(self, process: Process, path: str) -> None:

@@ -118,7 +118,7 @@ WORLD = """
 import os, sys
 from weaklink.harness.world.world import World
 world = World(1, ["n1"])
-environment = {"PATH": os.environ["PATH"], "WORD": sys.argv[1]}
+environment = {"PATH": os.environ["PATH"], "PYTHON_WORD": sys.argv[1]}  # which a template has, too
 world.start("n1", [sys.executable, "thinks.py"], environment, folder=os.getcwd())
 world.run()
 """
@@ -135,7 +135,7 @@ def test_program_ends_where_its_world_is_killed_while_it_thinks(tmp_path: Path) 
     finally:
         world.kill()
         world.wait()
-    assert len(processes(word)) == 1
+    assert processes(word)
     (tmp_path / "go on").touch()
     left = left_after(word, 30)
     for pid in left:
