@@ -26,7 +26,7 @@ class Apart:
     def __init__(self, own: Path, folder: Path) -> None:
         self._store, self._covered = own / "apart", _to_cover()
         self._store.mkdir()
-        words = [self._store, own, folder.resolve(), "--", *self._covered]
+        words: list[str | Path] = [self._store, own, folder.resolve(), "--", *self._covered]
         self._holder = subprocess.Popen(
             [sys.executable, "-I", "-S", COVER, *words],
             stdin=subprocess.PIPE,
@@ -73,8 +73,9 @@ class Apart:
 
 
 def _to_cover() -> list[Path]:
-    """The folders in which this user's programs may write, none within another. An overlay would
-    hide what is mounted below it."""
+    """The folders in which this user's programs may write, the outer ones first. An overlay would
+    hide what is mounted below it. The project has one of its own, since an overlay lets a user
+    change nothing behind a folder of somebody else's."""
     mounts = Path("/proc/self/mounts").read_text(errors="replace").splitlines()
     above = {folder for line in mounts for folder in Path(line.split()[1]).parents}
     usual = [".", os.path.expanduser("~"), tempfile.gettempdir(), "/var/tmp", "/dev/shm"]
@@ -82,5 +83,6 @@ def _to_cover() -> list[Path]:
     covered: list[Path] = []
     for folder in sorted({Path(path).resolve() for path in (*usual, *tops)} - above):
         if os.path.isdir(folder) and os.access(folder, os.W_OK):
-            covered += [] if any(map(folder.is_relative_to, covered)) else [folder]
+            if folder == Path.cwd() or not any(map(folder.is_relative_to, covered)):
+                covered.append(folder)
     return covered

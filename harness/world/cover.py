@@ -20,7 +20,7 @@ def main() -> None:
     try:
         _cover(store, kept, covered, ",userxattr" if _leave() else "")
     except OSError as error:
-        os.write(1, os.fsencode(f"/\0this machine refuses {error.filename}: {error.strerror}\n"))
+        os.write(1, os.fsencode(f"/\0this machine gives no namespaces ({error})\n"))
         return
     os.close(1)
     os.read(0, 1)

@@ -411,7 +411,9 @@ def _sweep() -> None:
 
 def _remove(folder: str) -> None:
     """Also what an overlay has left, which is closed even to its owner."""
-    for closed in Path(folder).glob("apart/*.work/work"):
-        with suppress(OSError):
-            closed.chmod(0o700)
+    for above, inner, _ in os.walk(folder):
+        for one in (Path(above, name) for name in inner):
+            if not (one.is_symlink() or os.access(one, os.R_OK | os.W_OK | os.X_OK)):
+                with suppress(OSError):
+                    one.chmod(0o700)
     shutil.rmtree(folder, ignore_errors=True)

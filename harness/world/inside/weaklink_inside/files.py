@@ -39,16 +39,9 @@ def begin():
     _library.chdir(here)
     rights = (ctypes.c_uint32 * 8)(RIGHTS)  # none: a user namespace has given it all
     _library.capset(rights, ctypes.byref(rights, 8) if os.geteuid() else None)
-    if not is_in and os.path.islink(view) and not _is_within(view):
+    is_in = is_in or os.path.ismount(os.path.dirname(view))  # it has inherited that
+    if not is_in and os.path.islink(view):
         line.note("what it writes outside {data} stays after the run")
-
-
-def _is_within(view):
-    """Whether it has inherited this."""
-    try:
-        return os.readlink(f"{view}/mnt") == os.readlink("/proc/self/ns/mnt")
-    except OSError:
-        return False
 
 
 def state(fd):
