@@ -29,6 +29,8 @@ BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
 ROUNDS = 3  # over all plans, after which what is drawn begins anew
 TRIES = 20  # for the faults: some systems cannot have every one
+# How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
+CORES, PROGRAMS, LIVE = (20, 3000), (300, 8000), (1000, 8000)
 CUTS = ("one-way", "bridge", "majorities-ring")
 
 
@@ -272,7 +274,7 @@ def _copies(plan: Plan, rng: Random) -> Named:
 
 def _schedule(built: System, is_live: bool, rng: Random) -> dict[str, Any]:
     """By chance, by the clock, or at a moment of the system's own."""
-    lasts = _between(rng, 1000, 8000) if is_live else _between(rng, 20, 3000)
+    lasts = _between(rng, *(LIVE if is_live else PROGRAMS if foreign(built) else CORES))
     words = sorted({*built.roles, *getattr(built, "states", ())})
     way = rng.choice(("interval", "at", "when" if words else "at"))
     if way == "interval":

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness import build
+from weaklink.harness.clock import MS, SECOND, duration
 from weaklink.harness.explore import drawn
 from weaklink.harness.lies import LIES
 from weaklink.harness.lies.client import Lie
@@ -119,6 +120,12 @@ def test_a_lie_is_told_to_the_clients_of_a_simulated_program() -> None:
 
 def test_drawn_plans_leave_a_program_its_number_of_nodes() -> None:
     assert {drawn([store()], seed).nodes for seed in range(1, 12)} == {1}
+
+
+def test_drawn_faults_last_long_enough_for_a_program_to_start_and_to_time_out() -> None:
+    faults = [fault.options for seed in range(30) for fault in drawn([store()], seed).nemesis]
+    lasts = [duration(fault.get("interval") or fault["for"]) for fault in faults]
+    assert min(lasts) >= 300 * MS and max(lasts) > 5 * SECOND
 
 
 def test_a_link_that_loses_everything_is_as_good_as_cut() -> None:
