@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import selectors
 import signal
 import socket
 import struct
@@ -20,8 +21,6 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from msgspec import Struct
-
 from weaklink.harness.clock import MS, Nanos
 from weaklink.harness.error import WorldError
 from weaklink.harness.live import clocks, program_clocks
@@ -29,6 +28,7 @@ from weaklink.harness.live.compile import built
 from weaklink.harness.live.control_file import mapped
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.machine import PATIENCE, Host, Item, Process
+from weaklink.harness.world.rest import Rest
 from weaklink.harness.world.tcp import STREAM
 
 WAKE = signal.SIGRTMIN + 7  # who waits for a time, whose time has come
@@ -50,19 +50,6 @@ APART = (
 )
 
 Frame = tuple[str, Nanos | None, list[Item]]
-
-
-class _Awake(Exception):
-    """A thread is."""
-
-
-class _Known(Struct, frozen=True):
-    """A process of a server when it slept: how often its threads had been switched, its children,
-    and its number to itself."""
-
-    switches: Mapping[str, bytes]
-    children: Sequence[int]
-    own: int
 
 
 class _Line:
@@ -119,12 +106,9 @@ class Beside(Process):
         self._think: Generator[Frame, Any, None] | None = None
         self._frame: Frame | None = None
         self._lines: dict[int, _Line] = {}  # by the number of the connection's end here
+        self._talking = selectors.PollSelector()  # the same
         self._ports: dict[int, str] = {}  # where it listens, and the names of the sockets
-        self._pids: dict[int, int] = {}  # of its processes here, by what they are to itself
-        self._known: dict[int, _Known] = {}  # the same, as they were when they last slept
-        self._seen: dict[int, _Known] = {}  # and as they were at the last look that examined them
-        self._awake = ""  # the thread that was awake at the last look
-        self._files: dict[str, int] = {}  # of /proc, which stay open
+        self._rest = Rest()
         self._out: list[Item] = []
         self.popen: subprocess.Popen[bytes] | None = None
         self._page: mmap.mmap | None = None
@@ -149,10 +133,10 @@ class Beside(Process):
         with open(f"{self._folder}/page", "w+b") as file:
             file.truncate(HEAD.size + SLOTS * SLOT.size)
             self._page = mmap.mmap(file.fileno(), 0)
+        file = Path(self.host.folder) / clocks.FILE
+        has_clock = self.host.folder and file.exists()
+        self._shown = mapped(file, program_clocks.WORDS) if has_clock else None
         self._command, self._cwd, self._log = command, folder, log
-        # Of two files that say how often a thread ran the shorter one, if this kernel counts there.
-        is_counting = any(map(int, Path("/proc/self/schedstat").read_text().split()))
-        self._counts = "schedstat" if is_counting else "status"
         self._environment = {
             **environment,
             "LD_PRELOAD": str(library),
@@ -181,7 +165,7 @@ class Beside(Process):
     def bury(self) -> None:
         """Kill it, and wait until all that it held is free."""
         if self.popen is not None and self.popen.poll() is None:
-            for _, pid in sorted(self._pids.items()):  # or some would see that others are gone
+            for _, pid in sorted(self._rest.pids.items()):  # or some would see that others are gone
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGSTOP)
             self.popen.kill()  # `unshare`, which would write to the log that its child was killed
@@ -189,7 +173,7 @@ class Beside(Process):
         for line in self._lines.values():
             line.socket.close()
         self._lines.clear()
-        self._forget()
+        self._rest.close()
 
     # A turn
 
@@ -265,8 +249,11 @@ class Beside(Process):
             self._lines[end] = _Line(f"{self._folder}/{self._ports[port]}", name)
         except ConnectionRefusedError:  # it listens no more
             self._out.append(("close", end, True))
+        else:
+            self._talking.register(self._lines[end].socket, selectors.EVENT_READ, end)
 
     def _hang_up(self, end: int) -> None:
+        self._talking.unregister(self._lines[end].socket)
         self._lines.pop(end).socket.close()
         self._out.append(("close", end, False))
 
@@ -282,7 +269,8 @@ class Beside(Process):
                 self._settle()
             if not waiting:
                 self._settle()
-            for end, line in sorted(self._lines.items()):
+            for end in sorted(key.data for key, _ in self._talking.select(0)):
+                line = self._lines[end]
                 said, is_over = line.pull()
                 if said:
                     self._out.append(("data", end, said))
@@ -298,10 +286,10 @@ class Beside(Process):
         """What its processes wait for: until when, which one, by which signal it is woken, and
         where it says so. Those who ask for their turn wait for no time at all."""
         assert self._page is not None
-        for place in range(HEAD.unpack_from(self._page)[3]):
-            at = HEAD.size + place * SLOT.size
+        end = HEAD.size + HEAD.unpack_from(self._page)[3] * SLOT.size
+        for at in range(HEAD.size, end, SLOT.size):
             pid, wait, alarm, asks = SLOT.unpack_from(self._page, at)
-            if pid not in self._pids:  # it has ended
+            if pid not in self._rest.pids:  # it has ended
                 SLOT.pack_into(self._page, at, 0, 0, 0, 0)
                 continue
             if asks:
@@ -322,7 +310,7 @@ class Beside(Process):
     def _wake(self, pid: int, number: int, at: int) -> None:
         assert self._page is not None
         struct.pack_into("q", self._page, at, 0)
-        os.kill(self._pids[pid], number)
+        os.kill(self._rest.pids[pid], number)
 
     def _ring(self, now: Nanos) -> None:
         """Wake those whose time has come, one after the other: they share locks."""
@@ -342,12 +330,23 @@ class Beside(Process):
         if self.host.disk is not None:
             self._sync(self.host.disk)
 
+    def _sleep(self) -> None:
+        """Wait until it is at rest, or has ended. Raises WorldError."""
+        assert self.popen is not None
+        end, naps = time.monotonic() + PATIENCE, 0
+        while self.popen.poll() is None and not self._rest.has_come(self.popen.pid):
+            naps += 1
+            time.sleep(min(naps * NAP, LONGEST_NAP))
+            if time.monotonic() > end:
+                raise WorldError(f"{self.name} has not come to rest in {PATIENCE:g} s")
+        if self._handle < 0 and 1 in self._rest.pids:
+            self._handle = os.pidfd_open(self._rest.pids[1])
+
     def _sync(self, disk: Disk) -> None:
         """Have the disk keep what was synced."""
-        listed = Path(f"{self._folder}/synced")
-        if listed.exists():
-            paths = dict.fromkeys(listed.read_text().splitlines())
-            listed.unlink()
+        if os.path.exists(listed := f"{self._folder}/synced"):
+            paths = dict.fromkeys(Path(listed).read_text().splitlines())
+            os.unlink(listed)
             for path in paths if len(paths) < MANY else ("",):
                 disk.sync(path)
 
@@ -355,104 +354,10 @@ class Beside(Process):
         """How far a fault has moved its clock, by the file that programs read themselves
         (live/program_clocks.py), where it is told how often that was read."""
         assert self._page is not None
-        file = Path(self.host.folder) / clocks.FILE
-        if not (self.host.folder and file.exists()):
+        if (shown := self._shown) is None:
             return 0
-        shown = mapped(file, program_clocks.WORDS)
         offset, delta, period = shown[:3]
         ahead = offset + (delta if period > 0 and now // period % 2 else 0)
         (shown[program_clocks.READS],) = struct.unpack_from("q", self._page, READS)
         shown[program_clocks.OFF] = ahead
-        shown.release()
         return ahead
-
-    # Whether it is at rest
-
-    def _sleep(self) -> None:
-        """Two looks at all threads in a row: all asleep, and none has run between. So there was a
-        moment at which all slept. Raises WorldError where there is none."""
-        assert self.popen is not None
-        end, naps, before = time.monotonic() + PATIENCE, 0, None
-        while self.popen.poll() is None:
-            seen = self._look()
-            if seen is not None and seen == before:
-                break
-            before = seen
-            if seen is None:
-                naps += 1
-                time.sleep(min(naps * NAP, LONGEST_NAP))
-            if time.monotonic() > end:
-                raise WorldError(f"{self.name} has not come to rest in {PATIENCE:g} s")
-        if self._handle < 0 and 1 in self._pids:
-            self._handle = os.pidfd_open(self._pids[1])
-
-    def _look(self) -> list[Mapping[str, bytes]] | None:
-        """How often each thread was switched, process by process; None where one is awake."""
-        assert self.popen is not None
-        seen, pids, todo = [], {}, [self.popen.pid]
-        try:
-            if self._awake:
-                self._switched(self._awake)
-            while todo:
-                pid = todo.pop()
-                known = self._known.get(pid)
-                if known is None or not self._has_slept_on(known):
-                    known = self._examined(pid)
-                    if known == self._seen.get(pid):  # twice: the kernel may leave children out
-                        self._known[pid] = known  # while others end
-                    self._seen[pid] = known
-                seen.append(known.switches)
-                todo += known.children
-                pids[known.own] = pid
-        except _Awake:
-            return None
-        except (FileNotFoundError, ProcessLookupError):  # somebody has ended
-            self._forget()
-            return None
-        del pids[0]
-        self._pids = pids
-        return seen
-
-    def _has_slept_on(self, known: _Known) -> bool:
-        """Whether all threads of a process still wait somewhere, and none has run."""
-        for thread, switches in known.switches.items():
-            if self._read(f"{thread}/wchan") == b"0":  # it runs, is about to, or has ended
-                return False
-            if self._read(f"{thread}/{self._counts}") != switches:
-                return False
-        return True
-
-    def _switched(self, thread: str) -> bytes:
-        """How often a thread was switched, in terms of the kernel. Raises _Awake; also for one that
-        was about to sleep and had to make way for others, which seems asleep, but waits nowhere."""
-        said = self._read(f"{thread}/stat")
-        state = said[said.rindex(b")") + 2]
-        if state not in b"SZ" or (state in b"S" and self._read(f"{thread}/wchan") == b"0"):
-            self._awake = thread
-            raise _Awake
-        return self._read(f"{thread}/{self._counts}")
-
-    def _examined(self, pid: int) -> _Known:
-        """A process that has run, which may have new threads and children."""
-        folder = f"/proc/{pid}/task"
-        switches = {f"{folder}/{name}": b"" for name in os.listdir(folder)}
-        for thread in switches:
-            switches[thread] = self._switched(thread)
-        children = [int(n) for t in switches for n in self._read(f"{t}/children").split()]
-        is_first = self.popen is not None and pid == self.popen.pid  # `unshare`, outside
-        status = self._read(f"{folder}/{pid}/status")
-        own = status[status.index(b"NSpid:") :].split(b"\n", 1)[0].split()[-1]
-        return _Known(switches, children, 0 if is_first else int(own))
-
-    def _read(self, path: str) -> bytes:
-        if path not in self._files:
-            self._files[path] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        return os.pread(self._files[path], 8192, 0)
-
-    def _forget(self) -> None:
-        self._awake = ""
-        self._known.clear()
-        self._seen.clear()
-        for file in self._files.values():
-            os.close(file)
-        self._files.clear()

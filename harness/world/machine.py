@@ -9,6 +9,7 @@ import re
 import select
 import signal
 import socket
+import struct
 import subprocess
 import sys
 from collections import deque
@@ -26,6 +27,7 @@ from weaklink.harness.world.template import INSIDE, Fork
 EPOCH = 1_800_000_000 * SECOND  # what wall clocks show when the world begins: 2027-01-15
 OWN_HOME = "WEAKLINK_HOME"
 PATIENCE = 60.0  # real seconds for a turn
+PIECE = 1 << 16  # bytes that are read at a time
 ENDING = 5.0  # for a process that said that it ends
 
 Item = tuple[Any, ...]
@@ -88,8 +90,8 @@ class Surroundings(Protocol):
 
 class Process:
     """A process of a host, by its `number` in the world. `turns` counts what it said: a moment that
-    it waits `until` counts only until then. `waiting` are items for one that is paused. `patience`
-    are real seconds for a turn; None: somebody debugs it."""
+    it waits `until` counts only until then. `waiting` are items for one that is paused. One that
+    `is_debugged` may take as long as it likes."""
 
     def __init__(self, number: int, host: Host, parent: int, name: str) -> None:
         self.number, self.host, self.parent, self.name = number, host, parent, name
@@ -97,7 +99,7 @@ class Process:
         self.turns = 0
         self.has_been_in = False
         self.until: Nanos | None = None
-        self.patience: float | None = PATIENCE
+        self.is_debugged = False
         self.waiting: list[Item] = []
         self.code: int | None = None  # how it ended
         self.doomed = ""  # at which point of its work it was killed, if at one
@@ -159,7 +161,9 @@ class Process:
 
     def come_in(self, line: socket.socket) -> None:
         """It has connected."""
-        self._line, self.has_been_in = line, True
+        self._line, self.has_been_in, self._heard = line, True, bytearray()
+        # By the kernel: a timeout of Python's would take a second system call each time.
+        line.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", int(PATIENCE), 0))
         peer = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4)
         self._handle = os.pidfd_open(int.from_bytes(peer, sys.byteorder))
 
@@ -174,29 +178,24 @@ class Process:
         """What it says next. Raises EOFError where it has ended, and WorldError where it thinks for
         too long."""
         assert self._line is not None
-        self._line.settimeout(self.patience)
+        heard = self._heard
         try:
-            said: tuple[str, Nanos | None, list[Item]] = marshal.loads(
-                self._exactly(int.from_bytes(self._exactly(4), "little"))
-            )
-        except TimeoutError:
+            while len(heard) < 4 or len(heard) < (size := 4 + int.from_bytes(heard[:4], "little")):
+                if not (part := self._line.recv(PIECE)):
+                    raise EOFError
+                heard += part
+        except BlockingIOError:
+            if self.is_debugged:
+                return self.hear()
             what = f"{self.name} has thought for {PATIENCE:g} s without waiting for anything"
             signal.pidfd_send_signal(self._handle, signal.SIGSYS)  # it says where it is, and ends
             select.select([self._handle], [], [], ENDING)
             raise WorldError(f"{what}, in {self.place() or 'C code'}") from None
         except ConnectionResetError:
             raise EOFError from None
+        said: tuple[str, Nanos | None, list[Item]] = marshal.loads(heard[4:size])
+        del heard[:size]
         return said
-
-    def _exactly(self, size: int) -> bytes:
-        assert self._line is not None
-        parts = bytearray()
-        while len(parts) < size:
-            part = self._line.recv(size - len(parts))
-            if not part:
-                raise EOFError
-            parts += part
-        return bytes(parts)
 
     def forget(self) -> None:
         """Another program takes the place of who came in, and comes in itself."""

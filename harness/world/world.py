@@ -230,7 +230,7 @@ class World:
                 self._coming.append(process)
                 return
             elif kind == "wait":
-                process.patience = PATIENCE
+                process.is_debugged = False
                 if until != process.until:  # else it keeps its place among all that happens then
                     process.turns += 1
                     process.until = until
@@ -377,7 +377,7 @@ class World:
         """The terminal that this program was started in, if any, where a process is debugged."""
         if not os.isatty(0):
             return ""
-        process.patience = None
+        process.is_debugged = True
         self._modes = self._modes or termios.tcgetattr(0)
         return os.ttyname(0)
 
