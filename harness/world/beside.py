@@ -339,6 +339,8 @@ class Beside(Process):
             time.sleep(min(naps * NAP, LONGEST_NAP))
             if time.monotonic() > end:
                 raise WorldError(f"{self.name} has not come to rest in {PATIENCE:g} s")
+        if self.popen.returncode is not None:  # so nobody is left to be woken
+            self._rest.pids.clear()
         if self._handle < 0 and 1 in self._rest.pids:
             self._handle = os.pidfd_open(self._rest.pids[1])
 
