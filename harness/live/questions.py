@@ -75,7 +75,9 @@ class Questions:
             if not (broken or "error" in line.value) or now >= until:
                 self._observed(line)
                 return
-            await asyncio.sleep(max(AGAIN, min(SELDOM * (now - begun), until - now) / SECOND))
+            await asyncio.sleep(AGAIN)
+            while self._clock.now() < min(now + SELDOM * (now - begun), until):
+                await asyncio.sleep(AGAIN)  # a run's clock stops unless it is read often
 
     async def _asked(self, promise: Promise) -> Op:
         """Ask once; the line that says what came of it."""

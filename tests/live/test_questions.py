@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.clock import SECOND
+from weaklink.harness.live.clocks import STILL
 from weaklink.harness.live.questions import Questions
 from weaklink.harness.op import Op
 from weaklink.harness.promise import ALWAYS, IN_THE_END, Promise
@@ -17,12 +18,14 @@ from weaklink.harness.promise import ALWAYS, IN_THE_END, Promise
 def test_a_long_wait_takes_few_questions_and_what_always_holds_is_asked_after_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    times, lines = [0], list[Op]()
+    times, lines, questions = [0], list[Op](), []
 
     async def sleep(seconds: float) -> None:
+        assert seconds * SECOND < STILL
         times.append(times[-1] + round(seconds * SECOND))
 
     async def ask(*_: Any) -> int:
+        questions.append(times[-1])
         return 1
 
     monkeypatch.setattr(asyncio, "sleep", sleep)
@@ -31,4 +34,4 @@ def test_a_long_wait_takes_few_questions_and_what_always_holds_is_asked_after_it
     asyncio.run(Questions(promises, database, {}, clock, lines.append).ask_in_the_end())  # type: ignore[arg-type]
     asked = [(line.value["promise"], line.value["asked"]) for line in lines]
     assert asked == [("late", 100 * SECOND), ("ever", 100 * SECOND)]
-    assert len(times) < 30
+    assert len(questions) < 30
