@@ -65,7 +65,7 @@ class Disk:
                 continue
             path.write_bytes(self._contents.get(inode, b""))
             if os.path.exists(name):
-                shutil.copymode(name, path)
+                shutil.copystat(name, path)
         lost = cut(here, left, torn, share)
         shutil.rmtree(here)
         left.rename(here)

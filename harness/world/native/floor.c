@@ -15,12 +15,14 @@
 #include <poll.h>
 #include <pthread.h>
 #include <semaphore.h>
+#include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
@@ -283,8 +285,51 @@ static int sync_file(int what, int fd, const void *data) {
     return 0;
 }
 
+/* Files are changed at the time that this node's clock shows: programs tell by that whether a lock
+ * is stale. The file is given as to utimensat(2), and so are the times; NULL: now. */
+static int stamp(int fd, const char *path, const struct timespec *given, int flags) {
+    int64_t now = weaklink_now + weaklink_wall + (weaklink_clock ? weaklink_clock[OFFSET] : 0);
+    struct timespec times[2] = {as_time(now), as_time(now)};
+    if (weaklink_now < 0) return syscall(SYS_utimensat, fd, path, given, flags);
+    for (int i = 0; given && i < 2; i++)
+        if (given[i].tv_nsec != UTIME_NOW) times[i] = given[i];
+    if (!syscall(SYS_utimensat, fd, path, times, flags)) return 0;
+    return syscall(SYS_utimensat, fd, path, given, flags); /* the file is somebody else's */
+}
+
+int utimensat(int fd, const char *path, const struct timespec times[2], int flags) {
+    return stamp(fd, path, times, flags);
+}
+int futimens(int fd, const struct timespec times[2]) { return stamp(fd, NULL, times, 0); }
+
+int mkdir(const char *path, mode_t mode) {
+    if (syscall(SYS_mkdirat, AT_FDCWD, path, mode)) return -1;
+    stamp(AT_FDCWD, path, NULL, 0);
+    return 0;
+}
+
+enum { LINES = 900 }; /* descriptors from here on lead to the world (line.py) */
+static char is_chance[LINES];
+
+int open64(const char *path, int flags, ...) {
+    va_list rest;
+    va_start(rest, flags);
+    int mode = va_arg(rest, int);
+    va_end(rest);
+    int is_new = flags & O_TRUNC || (flags & O_CREAT && access(path, F_OK));
+    int fd = syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+    if (fd >= 0 && is_new && strncmp(path, "/dev/", 5)) stamp(fd, NULL, NULL, 0);
+    if (fd >= 0 && fd < LINES)
+        is_chance[fd] = !strcmp(path, "/dev/urandom") || !strcmp(path, "/dev/random");
+    return fd;
+}
+int open(const char *path, int flags, ...) __attribute__((alias("open64")));
+
 /* After a write: to some files each one is a sync. */
 static ssize_t written(int fd, ssize_t size) {
+    struct stat file;
+    if (size > 0 && fd > 2 && fd < LINES && !fstat(fd, &file) && S_ISREG(file.st_mode))
+        stamp(fd, NULL, NULL, 0);
     if (size > 0 && *weaklink_data && fcntl(fd, F_GETFL) & O_DSYNC) sync_file(SYNC, fd, NULL);
     return size;
 }
@@ -327,6 +372,23 @@ int msync(void *at, size_t size, int flags) {
     return (void)size, (void)flags, sync_file(SYNC_MAPPED, -1, at);
 }
 
+/* Chance that C code has from the system, as SQLite and libraries in Rust do (splitmix64). */
+
+uint64_t weaklink_chance;
+
+ssize_t getrandom(void *into, size_t size, unsigned flags) {
+    if (!is_ours) return syscall(SYS_getrandom, into, size, flags);
+    for (size_t i = 0; i < size; i++) {
+        uint64_t bits = weaklink_chance += UINT64_C(0x9e3779b97f4a7c15);
+        bits = (bits ^ bits >> 30) * UINT64_C(0xbf58476d1ce4e5b9);
+        bits = (bits ^ bits >> 27) * UINT64_C(0x94d049bb133111eb);
+        ((unsigned char *)into)[i] = bits >> 56;
+    }
+    return size;
+}
+
+int getentropy(void *into, size_t size) { return getrandom(into, size, 0) < 0 ? -1 : 0; }
+
 /* Sockets that C code opens for TCP, as libpq does, are Python's, which are simulated. */
 
 static char carried[1 << 16]; /* by descriptor */
@@ -366,6 +428,7 @@ ssize_t recv(int fd, void *into, size_t size, int flags) {
 
 ssize_t read(int fd, void *into, size_t size) {
     if (is_carried(fd)) return recv(fd, into, size, 0);
+    if (fd >= 0 && fd < LINES && is_chance[fd]) return getrandom(into, size, 0);
     return syscall(SYS_read, fd, into, size);
 }
 
@@ -392,6 +455,7 @@ int __poll_chk(struct pollfd *of, nfds_t count, int ms, size_t room) {
 }
 
 int close(int fd) {
+    if (fd >= 0 && fd < LINES) is_chance[fd] = 0;
     if (!is_carried(fd)) return syscall(SYS_close, fd);
     carried[fd] = 0;
     return carry(CLOSE, fd, NULL, 0, 0);

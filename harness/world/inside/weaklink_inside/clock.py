@@ -66,6 +66,8 @@ def seed(text):
     inner.seed("inner/" + text)
     system.seed("system/" + text)
     random.seed()
+    if has_floor:
+        ctypes.c_uint64.in_dll(floor, "weaklink_chance").value = system.getrandbits(64)
 
 
 def now():

@@ -19,6 +19,7 @@ _getsid = os.getsid
 _listdir, _scandir, _open_real, _Poll = os.listdir, os.scandir, io.open, select.poll
 PIECE = 4096  # bytes that a pipe with any room takes at once
 LOOKS = 1_000_000  # ns between looks whether a file is still locked
+NAPS = 100  # tenths of a real second for which a program that sleeps is waited for
 RIGHTS = 0x20080522  # the version of capset(2)
 
 _library = clock.floor
@@ -65,9 +66,9 @@ def await_children():
     poll = _Poll()
     for fd in _hoped:
         poll.register(fd, IN)
-    found, is_working = poll.poll(1000), True
+    found, is_working, looks = poll.poll(1000), True, 0
     while not found and is_working:
-        is_working = _is_anybody_working()
+        is_working, looks = _is_anybody_working(looks < NAPS), looks + 1
         found = poll.poll(100 * is_working)  # it may have ended while we looked
     if not found:
         _silent.update(_hoped)
@@ -75,18 +76,21 @@ def await_children():
     return bool(found)
 
 
-def _is_anybody_working():
-    """Whether any other program of this session has something to do. Those that are simulated stand
-    still meanwhile."""
+def _is_anybody_working(may_sleep):
+    """Whether any other program of this session has something to do, or sleeps for some time if it
+    may. Those that are simulated stand still meanwhile."""
     session = os.readlink("/proc/self"), str(_getsid(0))
     for number in filter(str.isdigit, _listdir("/proc")):
         try:
             with _open_real(f"/proc/{number}/stat") as file:
                 state, _, _, its, *_ = file.read().rpartition(")")[2].split()
+            if its != session[1] or number == session[0]:
+                continue
+            with _open_real(f"/proc/{number}/wchan") as file:
+                if state in "RD" or (may_sleep and "nanosleep" in file.read()):
+                    return True
         except OSError:
             continue  # it has ended
-        if state in "RD" and its == session[1] and number != session[0]:
-            return True
     return False
 
 
@@ -196,7 +200,9 @@ class _Sorted:
 
 
 def close(fd):
-    """os.close, of any."""
+    """os.close, of any. Our line is not there for a program that closes all."""
+    if fd == line.fd:
+        raise OSError(errno.EBADF, os.strerror(errno.EBADF))
     for some in (pipes, direct, _silent, _hoped):
         some.discard(fd)
     sockets.close(fd)
@@ -269,7 +275,9 @@ def opened(
     opener=None,
 ):
     """open, of any."""
-    if not isinstance(file, int) or not _is_pipe(file):
+    if isinstance(file, str) and file.startswith(f"/proc/{line.process}/"):  # as psutil does
+        file = "/proc/self/" + file.split("/", 3)[3]
+    if not isinstance(file, int) or not (file in sockets.by_fd or _is_pipe(file)):
         return _open_real(file, mode, buffering, encoding, errors, newline, closefd, opener)
     raw = _Pipe(file, mode, closefd)
     if buffering == 0:

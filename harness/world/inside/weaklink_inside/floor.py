@@ -13,11 +13,19 @@ import struct
 from weaklink_inside import clock, disks, line, sockets, threads, waiting
 
 POLL = struct.Struct("ihh")  # a descriptor, what is waited for, and what has come
+AGAIN = 1_000_000  # ns between two sleeps that are in a row
+_slept = {}  # by thread, when its last sleep ended
 _carried = {}  # sockets of C code, by descriptor
 
 
 def _sleep(fd, data, size, more):
-    threads.stand(clock.now() + size)
+    """Who sleeps again and again may wait for another thread, as SQLite does for a lock."""
+    is_again, until = clock.now() - _slept.get(threads.current, -AGAIN) < AGAIN, clock.now() + size
+    if is_again:
+        threads.wait(None, until)
+    else:
+        threads.stand(until)
+    _slept[threads.current] = clock.now()
 
 
 def _sync(fd, data, size, is_ours):

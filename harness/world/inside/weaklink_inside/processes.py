@@ -12,6 +12,7 @@ import os
 import resource
 import signal
 import site
+import time
 
 from weaklink_inside import clock, files, floor, line, signals, sockets, threads
 
@@ -21,11 +22,13 @@ _fork_exec, _pidfd_open = _posixsubprocess.fork_exec, getattr(os, "pidfd_open", 
 INHERITED, PRELOADED = "WEAKLINK_SOCKETS", "LD_PRELOAD"
 INSIDE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
+SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # of words, to a shell
+ASKED = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")  # by Python's own modules
 OURS = (line.VARIABLE, INHERITED, PRELOADED)  # variables that children who are real do not get
 
 _environment = {}  # these, as they were given
 _children = {}  # real numbers, by those of the world
-_real_children = {}  # by number, the program
+_real_children = {}  # by number, the program and its pidfd
 _ended = []
 parent = 0
 
@@ -80,20 +83,42 @@ def _begin(number):
     clock.seed(settings["seed"])
 
 
-def _runs_python(words, paths):
-    """Whether a command runs Python: by itself, as a script that names it, or by way of another
-    program, such as env or a shell, that is told so."""
+def _runs_python(words, paths, depth=2):
+    """Whether a command runs Python: by itself, as a script that names it, or by way of a shell or
+    its kind that is told to start such a one."""
     path = next((path for path in paths if os.path.isfile(path)), b"")
     if os.path.basename(path).startswith(b"python"):
         return True
-    if os.path.basename(path) in LAUNCHERS:
-        return any(b"python" in word for word in words[1:])
+    lines = words[1:] if os.path.basename(path) in LAUNCHERS else _script(path)
+    told = dict.fromkeys(b" ".join(lines).translate(SEPARATORS).split())
+    if any(os.path.basename(word).startswith(b"python") for word in told):
+        return True
+    folders = [b"", *map(os.fsencode, os.get_exec_path())] if depth else []
+    places = ([os.path.join(folder, word) for folder in folders] for word in told)
+    return any(_runs_python([], paths, depth - 1) for paths in places if paths)
+
+
+def _script(path):
+    """The lines by which a script may start something: its first, and the commands of a shell."""
     try:
         with open(path, "rb") as script:
-            head = script.read(500).split(b"\n")[:2]
+            first, *rest = script.read(1 << 16).split(b"\n")
     except OSError:
-        return False
-    return head[0].startswith(b"#!") and b"python" in b"".join(head)
+        return []
+    head = [first[2:]] if first.startswith(b"#!") else []
+    if not (path.endswith(b".sh") or (head and first.rstrip().endswith(b"sh"))):
+        return head
+    return head + [one for one in (first, *rest) if not one.strip().startswith(b"#")]
+
+
+def _started_real(pid, path):
+    """Take note of a child that is not simulated. Time goes on once it has ended, or rests."""
+    program = os.path.basename(os.fsdecode(path))
+    _real_children[pid] = program, _pidfd_open(pid)
+    files.direct.add(_real_children[pid][1])
+    files.state(_real_children[pid][1])
+    if program not in ASKED:
+        line.note(f"its child {program} is not simulated")
 
 
 def _check_options(words):
@@ -114,7 +139,7 @@ def _forked_exec(*args):
     if not _runs_python(words, [os.fsencode(path) for path in args[1]]):
         files.direct.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
         child = _fork_exec(*args)
-        _real_children[child] = os.path.basename(os.fsdecode(words[0]))
+        _started_real(child, words[0])
         return child
     _check_options(words)
     number = line.ask("fork")
@@ -157,7 +182,7 @@ def execve(path, words, environment):
         return _execve(path, words, environment)  # which says what is wrong
     if not _runs_python(words, [os.fsencode(path)]):
         child = _spawn(path, words, environment)
-        _real_children[child] = os.path.basename(os.fsdecode(path))
+        _started_real(child, path)
         status = waitpid(child, 0)[1]
         end(os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status))
     _check_options(words)
@@ -174,7 +199,8 @@ def execve(path, words, environment):
 
 def _end_real(pid, status):
     """A child that was not simulated has ended, maybe because it tried to open a socket."""
-    program = _real_children.pop(pid)
+    program, over = _real_children.pop(pid)
+    files.close(over)
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:
         line.outbox.append(("outside", program))
 
@@ -182,11 +208,9 @@ def _end_real(pid, status):
 def waitpid(pid, options):
     """os.waitpid."""
     if pid in _real_children:
-        if not options & os.WNOHANG and _pidfd_open:
-            over = _pidfd_open(pid)
-            files.direct.add(over)
+        over = _real_children[pid][1]
+        if not files.state(over) and not options & os.WNOHANG:
             threads.wait(lambda: files.state(over))
-            files.close(over)
         found = _waitpid(pid, options)
         if found[0]:
             _end_real(*found)
@@ -257,6 +281,14 @@ def killpg(group, number):
         raise ProcessLookupError(3, "No such process")
 
 
+def _system(command):
+    """os.system."""
+    import subprocess
+
+    code = subprocess.call(command, shell=True)
+    return -code if code < 0 else code << 8
+
+
 def end(code=None):
     """os._exit; what was sent last still goes out."""
     line.say("end")
@@ -269,7 +301,7 @@ sockets.items["child"] = _child_ended
 os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, end
 
 os.wait, os.wait3, os.wait4 = lambda: waitpid(-1, 0), lambda options: _wait4(-1, options), _wait4
-os.waitid, os.execve = waitid, execve
+os.waitid, os.execve, os.system = waitid, execve, _system
 os.execv = lambda path, words: execve(path, words, os.environ)
 os.getpid, os.getppid = lambda: line.process, lambda: parent
 os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or line.process
@@ -283,6 +315,8 @@ atexit.register(end)
 # What differs from machine to machine, and from minute to minute, is not shown.
 os.cpu_count = lambda: 4
 os.sched_getaffinity = lambda pid: {0, 1, 2, 3}
+os.times = lambda: os.times_result((0.0, 0.0, 0.0, 0.0, time.monotonic()))
+resource.getrusage = lambda who: resource.struct_rusage((0.0, 0.0, 50_000, *[0] * 13))
 os.getloadavg = lambda: (0.0, 0.0, 0.0)
 _machine = os.uname().machine
 os.uname = lambda: os.uname_result(("Linux", line.me.get("host", ""), "6.0", "#1", _machine))

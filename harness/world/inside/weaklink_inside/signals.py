@@ -8,11 +8,12 @@ import sys
 from weaklink_inside import clock, line, threads
 
 _HARMLESS = (signal.SIGCHLD, signal.SIGWINCH, signal.SIGCONT, signal.SIGURG)
-_kill, _getpid = os.kill, os.getpid
+_kill, _getpid, _mask = os.kill, os.getpid, signal.pthread_sigmask
 _wakeup = -1
 _timer = (None, 0.0)  # when it rings, and seconds until it does so again
 _awaited = set()  # by sigwait: they are not handled
 _came = []  # of these
+_held = {}  # those that came while the main thread had blocked them
 
 
 def _set_wakeup_fd(fd, *, warn_on_full_buffer=True):
@@ -26,6 +27,13 @@ def _handle(number):
     """Do in the main thread what the program wants done at a signal."""
     if number in _awaited:
         _came.append(number)
+        return
+    if number in _mask(signal.SIG_BLOCK, ()):
+        _held[number] = None
+        return
+    if number == signal.SIGSTOP:
+        while signal.SIGCONT not in threads.signals:
+            threads.turn(clock.after(3600))
         return
     handler = signal.getsignal(number)
     if _wakeup >= 0:
@@ -43,6 +51,20 @@ def send(number):
     threads.signals.append(int(number))
     if threads.current is threads.main:
         threads.wait()
+
+
+def _release():
+    """Have the signals come again that were held."""
+    for number in list(_held):
+        del _held[number]
+        send(number)
+
+
+def _sigmask(how, mask):
+    """signal.pthread_sigmask."""
+    before = _mask(how, mask)
+    _release()
+    return before
 
 
 def _setitimer(which, seconds, interval=0.0):
@@ -86,6 +108,7 @@ def _pause():
 def _sigwait(awaited):
     """signal.sigwait."""
     _awaited.update(awaited)
+    _release()
     threads.wait(lambda: bool(_came))
     _awaited.difference_update(awaited)
     return signal.Signals(_came.pop(0))
@@ -94,5 +117,5 @@ def _sigwait(awaited):
 threads.handle_signal = _handle
 signal.set_wakeup_fd, signal.raise_signal = _set_wakeup_fd, send
 signal.setitimer, signal.getitimer, signal.alarm = _setitimer, _getitimer, _alarm
-signal.pause, signal.sigwait = _pause, _sigwait
+signal.pause, signal.sigwait, signal.pthread_sigmask = _pause, _sigwait, _sigmask
 signal.pthread_kill = lambda thread, number: send(number)

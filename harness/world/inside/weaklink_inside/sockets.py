@@ -15,7 +15,7 @@ from collections import deque
 from weaklink_inside import clock, line, threads
 
 _open, _close, _dup, _pair = os.open, os.close, os.dup, real.socketpair
-_Real = real.socket
+_Real, _dup2 = real.socket, os.dup2
 STREAM, DATAGRAM, LISTENING, PAIR = "stream", "datagram", "listening", "pair"
 ROOM = 256 * 1024  # bytes that are sent and not yet read, after which `send` waits
 LARGEST = 65507  # bytes of a packet
@@ -239,10 +239,23 @@ def dup(fd):
     return copy
 
 
+def dup2(fd, copy, inheritable=True):
+    """os.dup2, of any."""
+    if copy != fd:
+        if copy in by_fd:
+            close(copy)
+        _dup2(fd, copy, inheritable)
+        if fd in by_fd:
+            by_fd[copy] = by_fd[fd]
+            by_fd[fd].count += 1
+    return copy
+
+
 LINGER = real.SOL_SOCKET, real.SO_LINGER
 NO_TIME = struct.pack("ii", 1, 0)
 os.close = real.close = close
 os.dup = real.dup = dup
+os.dup2 = dup2
 
 
 def address_of(name):
@@ -321,7 +334,8 @@ class Socket:
             close(fd)
 
     def __del__(self):
-        self.close()
+        if self._fd >= 0:  # else a subclass may not have been set up
+            self.close()
 
     def _get(self):
         """What it stands for. Raises OSError where it is closed."""
@@ -452,11 +466,13 @@ class Socket:
             target = (address, _path(address))
             if isinstance(target[1], str):
                 os.stat(target[1])
+        elif state.kind == DATAGRAM:  # nothing is sent yet: so programs learn their own address
+            target = address_of(address[0]), int(address[1])
         else:
             target = target_of(address)
         if state.kind == DATAGRAM:
             if not state.local:
-                self.bind(("", 0))
+                self.bind(("127.0.0.1" if target[0] == "127.0.0.1" else line.me["address"], 0))
             state.peer = target
             return
         if not state.is_connecting and state.is_told:
