@@ -76,7 +76,8 @@ class Questions:
                 self._observed(line)
                 return
             await asyncio.sleep(AGAIN)
-            while self._clock.now() < min(now + SELDOM * (now - begun), until):
+            due = min(now + SELDOM * (now - begun), until)
+            while self._clock.now() < due:  # noqa: ASYNC110
                 await asyncio.sleep(AGAIN)  # a run's clock stops unless it is read often
 
     async def _asked(self, promise: Promise) -> Op:
