@@ -95,6 +95,11 @@ def _libraries(system: System) -> list[str]:
     return sorted(filter(find_spec, {part.library.module for part in parts if part.library}))
 
 
+def _has_data(path: Path) -> bool:
+    """Whether it is a file, and more than a lock."""
+    return path.is_file() and path.stat().st_size > 0
+
+
 def _world(setup: Setup) -> World:
     """A world as the plan's options say."""
     options, nodes = Options.of(setup.options), everyone(setup.system)
@@ -165,7 +170,7 @@ class _Run:
         for folder, given in self._given.items():
             yield from (f"{folder.name}/{it}" for it in sorted({*os.listdir(folder)} - given))
             home = Path(self._world.folder, folder.name)
-            files = sorted(it.relative_to(home) for it in home.rglob("*") if it.is_file())
+            files = sorted(it.relative_to(home) for it in home.rglob("*") if _has_data(it))
             yield from (f"~/{file} of {folder.name}" for file in files)
 
     def _ended(self, process: Process) -> None:

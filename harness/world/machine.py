@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.error import WorldError
+from weaklink.harness.live import files
 from weaklink.harness.world import confined, template
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.template import INSIDE, Fork
@@ -153,6 +154,10 @@ class Process:
         """Whether what was started for it has ended."""
         return self._started < 0 or bool(select.select([self._started], [], [], 0)[0])
 
+    def tail(self) -> str:
+        """The last lines of its log."""
+        return files.tail(self._log, 3)
+
     def place(self) -> str:
         """Where in the program it was ended by SIGSYS, as its log says."""
         stack = Path(self._log).read_text(errors="replace").rpartition("Stack (most recent")[2]
@@ -219,14 +224,14 @@ class Process:
 
     def bury(self) -> None:
         """Kill it, and wait until all that it held is free."""
-        self.leave()
-        if self._started >= 0:
+        if self._started >= 0:  # first: a shell must not see its Python end, and go on
             with suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self._started, signal.SIGKILL)
             os.close(self._started)
             self._started = -1
+        if self.popen is not None and self.popen.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.popen.pid, signal.SIGKILL)
+        self.leave()
         if self.popen is not None:
-            if self.popen.poll() is None:
-                with suppress(ProcessLookupError):
-                    os.killpg(self.popen.pid, signal.SIGKILL)
             self.code = self.popen.wait()

@@ -10,6 +10,7 @@ import fcntl
 import hashlib
 import heapq
 import os
+import re
 import shutil
 import socket
 import tempfile
@@ -31,9 +32,10 @@ from weaklink.harness.world.template import INSIDE, VARIABLE
 
 FLOOR = Path(__file__).with_name("native") / "floor.c"
 PREFIX = "weaklink-world-"  # of its folder
+HIDING = re.compile(r"python[\d.]*(?: -[bBOPsu]+)* (-[bBOPsu]*[IES]\w*)(?: |$)")
 PARTLY = "clocks, sleeps and connections of C code are not simulated"
 ONLY_PYTHON = (
-    "only Python programs can be simulated, without its options -I, -E and -S. "
+    "only Python programs can be simulated: 3.9 or newer, without the options -I, -E and -S. "
     "Run others live (--driver live)"
 )
 
@@ -163,6 +165,8 @@ class World:
     ) -> Process:
         """Start a program on a host. Raises WorldError where it is not of that kind: a Process
         runs Python."""
+        if kind is Process and (hiding := HIDING.search(" ".join(command))):
+            raise WorldError(f"{name or host} is started with {hiding[1]}: {ONLY_PYTHON}")
         process = self._new(self.hosts[host], 0, name or host, kind)
         temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
@@ -290,7 +294,7 @@ class World:
                     what = f"{process.name} has not begun any Python in {PATIENCE:g} s"
                 elif process.code == confined.ENDED:
                     what = f"{process.name} opened a socket before any Python began"
-                raise WorldError(f"{what}: {ONLY_PYTHON}")
+                raise WorldError(f"{what}: {ONLY_PYTHON}; last lines of its log: {process.tail()}")
 
     def _left(self, process: Process) -> None:
         """Who had come in has ended. A shell that started it may start another."""

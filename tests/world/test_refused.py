@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import weaklink
 from tests.world.alone import alone
 from weaklink.harness.error import WorldError
 
@@ -45,7 +46,8 @@ def test_a_child_that_is_not_python_may_run_but_has_no_network(tmp_path: Path) -
     [
         (["bash", "-c", SOCKET], "opened a socket before any Python began: only Python"),
         (["false"], "ended with code 1 before any Python began: only Python"),
-        ([sys.executable, "-I", "-c", ""], "ended with code 0 before any Python began.*-I, -E"),
+        ([sys.executable, "-I", "-c", ""], "is started with -I: only Python"),
+        (["sh", "-c", "cd . && python3 -u -sE app.py"], "is started with -sE: only Python"),
     ],
 )
 def test_a_node_that_is_not_python_has_to_run_live(
@@ -108,3 +110,13 @@ print(round(time.monotonic(), 1))
     said, _ = python(tmp_path, f"import os; os.chdir({str(tmp_path)!r})\n{program}")
     assert said.splitlines()[-1] == "100004.0", said
     assert said.startswith("-15 "), said
+
+
+def test_a_shell_that_is_killed_with_its_python_does_nothing_more() -> None:
+    with weaklink.world() as world:
+        command = ["sh", "-c", f"{sys.executable} -c 'import time; time.sleep(9)'; echo more"]
+        programs = [world.start(command, host="a") for _ in range(5)]
+        world.run("1s")
+        for program in programs:
+            program.kill()
+    assert {(program.code, program.output) for program in programs} == {(-9, "")}

@@ -143,7 +143,7 @@ def test_what_is_written_outside_its_data_is_kept_apart_and_named(tmp_path: Path
     Path("gone").touch()
     writes = f"""
 import sqlite3, subprocess
-open("mine", "w").close(), open(os.path.expanduser("~/.mine"), "w").close()
+open("mine", "w").close(), open(os.path.expanduser("~/.mine"), "w").write("x")
 os.chdir({str(tmp_path)!r})
 sqlite3.connect("db").execute("create table t (x)")
 open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"])

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.world.alone import alone
+from weaklink.harness.error import WorldError
 
 pytestmark = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
@@ -84,6 +85,12 @@ os.kill(os.getpid(), signal.SIGUSR1), time.sleep(1), came.append("first")
 signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGUSR1])
 print(came == ["first", "signal"])
 """,
+    "a function of the system is no method in a class": """
+import io
+class Own:
+    open, stat, sleep = io.open, os.stat, time.sleep
+print(Own().open("file", "w").write("x") == Own().stat("file").st_size and not Own().sleep(1))
+""",
     "a process finds itself by its number": """
 print(open(f"/proc/{os.getpid()}/comm").read() == open("/proc/self/comm").read())
 """,
@@ -96,9 +103,9 @@ subprocess.run("true")
 """
 
 
-def run(folder: Path, program: str) -> tuple[str, list[str]]:
+def run(folder: Path, program: str, python: str = sys.executable) -> tuple[str, list[str]]:
     folder.mkdir(exist_ok=True)
-    command = [sys.executable, "-c", FIRST + program]
+    command = [python, "-c", FIRST + program]
     world = alone(folder / "log", command, environment=os.environ, folder=str(folder))
     return (folder / "log").read_text(), list(world.notes)
 
@@ -112,3 +119,18 @@ def test_chance_of_c_code_is_the_seeds_and_real_children_are_named(tmp_path: Pat
     said, notes = run(tmp_path / "a", DRAWS)
     assert said == run(tmp_path / "b", DRAWS)[0] and "ru_utime" in said
     assert notes == ["n1: its child true is not simulated"]
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("version", ["3.8", "3.9", "3.10", "3.11", "3.12", "3.13"])
+def test_it_is_so_in_each_python_that_can_be_simulated(version: str, tmp_path: Path) -> None:
+    places = [*Path.home().glob(f".pyenv/versions/{version}.*/bin"), Path("/usr/bin")]
+    python = shutil.which(f"python{version}", path=os.pathsep.join(map(str, places)))
+    if python is None:
+        pytest.skip(f"needs Python {version}: pyenv install {version}")
+    if version == "3.8":
+        with pytest.raises(WorldError, match=r"Python 3\.8 is too old"):
+            run(tmp_path, "", python)
+        return
+    for number, (name, program) in enumerate(PROGRAMS.items()):
+        assert run(tmp_path / str(number), program, python)[0] == "True\n", name

@@ -5,6 +5,9 @@ import os
 import sys
 
 if os.environ.get("WEAKLINK_WORLD"):
+    if sys.version_info < (3, 9):  # noqa: UP036
+        sys.stderr.write("Python %d.%d is too old to be simulated\n" % sys.version_info[:2])  # noqa: UP031
+        os._exit(70)
     try:
         import weaklink_inside
 

@@ -7,9 +7,11 @@ next one, or the program, imports that."""
 
 import _socket
 import _thread
+import builtins
 import faulthandler
 import functools
 import importlib
+import io
 import os
 import select
 import signal
@@ -25,12 +27,19 @@ from weaklink_inside import floor, processes, semaphores, modules  # noqa: E402,
 
 _OURS = {name for name in sys.modules if name.startswith(__name__)}
 
+
+class _Builtin(functools.partial):
+    """A function that does not become a method in a class, as those in C do not."""
+
+    def __get__(self, *_):
+        return self
+
+
 faulthandler.register(signal.SIGSYS, sys.__stderr__ or 2, all_threads=False, chain=True)
-for _module in (os, time, select, signal, _socket, _thread):
+for _module in (builtins, io, os, time, select, signal, _socket, _thread):
     for _name, _value in vars(_module).items():
-        # In a class, a function is a method; those in C are not, and neither are partial ones.
         if getattr(_value, "__module__", "") in _OURS and isinstance(_value, types.FunctionType):
-            setattr(_module, _name, functools.partial(_value))
+            setattr(_module, _name, _Builtin(_value))
 
 for _name in _early:  # they hold what was replaced since
     importlib.reload(sys.modules[_name])
