@@ -114,6 +114,8 @@ listed first:
     what: a workflow that loses its connection to PostgreSQL never finishes
     source: https://github.com/dbos-inc/dbos-transact-py/compare/1.1.0...1.2.0
     python: "3.11"
-    wrong: [dbos==1.1.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41]
-    mended: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41]
+    wrong: [dbos==1.1.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
+      opentelemetry-sdk==1.33.1]
+    mended: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
+      opentelemetry-sdk==1.33.1]
     plan: plans/mended/dbos.yaml

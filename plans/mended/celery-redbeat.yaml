@@ -1,0 +1,45 @@
+title: Of several RedBeat schedulers one sends each task
+description: >
+  A reminder is due once, five seconds after it was made. Nobody works on Celery's queue, so it
+  has all tasks that were sent. Schedulers wait two seconds for an answer of Redis.
+system:
+  services:
+    queue: {valkey: {fsync: always}}
+    api: &app
+      command: [python3, app.py, "{client}"]
+      environment: {QUEUE_URL: "{queue}"}
+      restart: always
+      files:
+        app.py: |
+          import datetime, json, os, sys, celery, redis
+          from http.server import BaseHTTPRequestHandler, HTTPServer
+          from redbeat import RedBeatSchedulerEntry, schedules
+          app = celery.Celery("app", broker=os.environ["QUEUE_URL"])
+          app.conf.update(beat_max_loop_interval=2, redbeat_lock_timeout=30,
+                          redbeat_redis_url=os.environ["QUEUE_URL"] + "?socket_timeout=2")
+          class Api(BaseHTTPRequestHandler):
+              def do_POST(self):
+                  id = self.path[1:]
+                  once = schedules.rrule("SECONDLY", app.now() + datetime.timedelta(seconds=5), count=1)
+                  RedBeatSchedulerEntry(id, "remind", once, args=[id], app=app).save()
+                  self.answer(id)
+              def do_GET(self):
+                  queued = redis.from_url(os.environ["QUEUE_URL"]).lrange("celery", 0, -1)
+                  tasks = [json.loads(message)["headers"] for message in queued]
+                  self.answer([*dict((t["id"], t["argsrepr"].strip("[']")) for t in tasks).values()])
+              def answer(self, value):
+                  self.send_response(200)
+                  self.end_headers()
+                  self.wfile.write(json.dumps(value).encode())
+          if __name__ == "__main__":
+              HTTPServer(("", int(sys.argv[1])), Api).serve_forever()
+    beat: {<<: *app, command: [celery, -A, app, beat, -S, redbeat.RedBeatScheduler], nodes: 2}
+workload:
+  operations:
+    reminder: {post: "/{unique}"}
+promises:
+  - no reminder is sent twice:
+      always: {get: /sent, finds: "{reminder.unique}", times: at most once}
+driver: sim
+rate: 2
+time_limit: 20s

@@ -1,0 +1,39 @@
+title: Django Q makes one task of each schedule that is due once
+description: Two clusters share the database, which is their broker too.
+system:
+  services:
+    db: {postgres: {setup: "create table done (id int)"}}
+    schema: &app
+      command: [django-admin, migrate]
+      once: true
+      environment: {DJANGO_SETTINGS_MODULE: settings, PYTHONPATH: ., PGHOST: "{db_host}",
+        PGPORT: "{db_port}", PGUSER: "{db_user}", PGPASSWORD: "{db_password}"}
+      files:
+        settings.py: |
+          SECRET_KEY, INSTALLED_APPS, USE_TZ, TIME_ZONE = "secret", ["django_q"], True, "UTC"
+          DATABASES = dict(default=dict(ENGINE="django.db.backends.postgresql", NAME="postgres"))
+          Q_CLUSTER = dict(orm="default", workers=1, poll=2, timeout=20, retry=30, save_limit=0)
+        tasks.py: |
+          from django.db import connection
+          def note(id):
+              connection.cursor().execute("insert into done values (%s)", [id])
+    cluster: {<<: *app, command: [django-admin, qcluster], once: false, depends_on: schema,
+      restart: always, nodes: 2}
+workload:
+  operations:
+    schedule:
+      sql: >-
+        insert into django_q_schedule (name, func, args, schedule_type, repeats, next_run)
+        values ('{unique}', 'tasks.note', '{unique}', 'O', -1, now())
+promises:
+  - each task that was scheduled is done:
+      in the end:
+        {sql: select id from done, finds: "{schedule.unique}", times: at least once, within: 120s}
+  - no schedule becomes two tasks:
+      always:
+        {sql: 'select "group" from django_q_task', finds: "{schedule.unique}", times: at most once,
+          every: 10s}
+driver: sim
+rate: 1
+concurrency: 2
+time_limit: 35s

@@ -1,0 +1,46 @@
+title: procrastinate 3 does each job, and keeps starting periodic ones
+description: The periodic job is that of its documentation, which looks for jobs of dead workers.
+system:
+  services:
+    db: {postgres: {setup: "create table done (id text)"}}
+    schema: &app
+      command: [procrastinate, schema, --apply]
+      once: true
+      environment: {DATABASE_URL: "{db}", PROCRASTINATE_APP: tasks.app, PYTHONPATH: .}
+      files:
+        tasks.py: |
+          import asyncio, os, procrastinate as p
+          app = p.App(connector=p.PsycopgConnector(
+              conninfo=os.environ["DATABASE_URL"], min_size=1, max_size=2))
+          @app.task(name="note", retry=True)
+          async def note(id):
+              await asyncio.sleep(0.5)
+              await app.connector.execute_query_async("insert into done values (%(id)s)", id=id)
+          @app.periodic(cron="* * * * * */2")
+          @app.task(name="again")
+          async def again(timestamp):
+              for job in await app.job_manager.get_stalled_jobs():
+                  await app.job_manager.retry_job(job)
+    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "4"], once: false,
+      depends_on: schema, restart: always, nodes: 2}
+workload:
+  operations:
+    job:
+      sql: >-
+        insert into procrastinate_jobs (queue_name, task_name, args)
+        values ('default', 'note', '{"id": "{unique}"}')
+promises:
+  - each job that was accepted is done:
+      in the end:
+        {sql: select id from done, finds: "{job.unique}", times: at least once, within: 90s}
+  - periodic jobs go on:
+      in the end:
+        sql: >-
+          select max(defer_timestamp) from procrastinate_periodic_defers
+          having max(defer_timestamp) > extract(epoch from now()) - 3
+        finds: something
+        within: 90s
+driver: sim
+rate: 2
+concurrency: 2
+time_limit: 15s
