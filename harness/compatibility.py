@@ -176,6 +176,9 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
     if plan.options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
         what = "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`"
         yield "options.fabric", what
+    for name in ("depth", "choices"):
+        if name in plan.options and is_ours:
+            yield f"options.{name}", "only simulated programs have such a schedule"
     if plan.costs and plan.driver == "live":
         yield "costs", "only the simulator knows costs: a live run takes the time that it takes"
     elif system:

@@ -38,12 +38,13 @@ def run(
     return carried_out(plan, changes, Path(results))[0]
 
 
-def world(seed: int = 1, *, date: str | datetime | None = None) -> Scene:
+def world(seed: int = 1, *, date: str | datetime | None = None, depth: int = 0) -> Scene:
     """A simulated world, in which programs that run Python are started, links cut, and time passes
     only when it is told to. The same `seed` gives the same run. `with` it: at the end every program
     is ended, and an exception says how far each had come. Its clocks begin at `date`, such as
-    "2030-01-31 23:59:50"; raises ValueError where that is none."""
-    return Scene(seed, _this_program(), moment(date) if date else EPOCH)
+    "2030-01-31 23:59:50"; raises ValueError where that is none. With a `depth` from 1 to 3, threads
+    and messages are held now and then, so that races show."""
+    return Scene(seed, _this_program(), moment(date) if date else EPOCH, depth)
 
 
 def carried_out(

@@ -39,12 +39,12 @@ class Weaklink:
             pytest.fail(visible(paragraph(outcome, loaded)), pytrace=False)
         return outcome
 
-    def world(self, seed: int = 1, *, date: str | datetime | None = None) -> Scene:
+    def world(self, seed: int = 1, *, date: str | datetime | None = None, depth: int = 0) -> Scene:
         """A simulated world, which ends with the test. Where that fails, it says the seed, how to
         run it again, and what each program wrote last."""
         from weaklink.harness.library import world
 
-        self.worlds.append(world(seed, date=date))
+        self.worlds.append(world(seed, date=date, depth=depth))
         return self.worlds[-1]
 
 

@@ -8,7 +8,8 @@ says, perhaps with another seed: clients meet other moments once a fault is gone
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from weaklink.harness.plan.option import SCHEDULE
 Shows = Callable[[Plan], Plan | None]  # the plan with the seed that shows it, None where none does
 
 SHORTEST = SECOND // 2
+CHOICES = 60  # that a plan may list, and still be read
 QUIET = SECOND  # before the first fault, for a cluster to come up
 
 
@@ -43,6 +45,35 @@ def shrunk(
         if best == before:
             break
     return best
+
+
+def with_fewer_choices(
+    plan: Plan, made: Mapping[str, int], at_once: Shows, is_time: Callable[[], bool]
+) -> Plan:
+    """The plan of simulated programs with a list of the choices that it takes, of those that its
+    run has `made`: all others are ordinary. The plan itself, where too many are left."""
+    options = {name: it for name, it in plan.options.items() if name != "depth"}
+    left = dict(made)
+
+    def leave_out(names: Collection[str]) -> bool:
+        nonlocal left
+        rest = {name: number for name, number in left.items() if name not in names}
+        if is_time() and at_once(replace(plan, options={**options, "choices": rest})):
+            left = rest
+        return left is rest
+
+    if not leave_out(made):
+        kinds = Counter(name.split()[1] for name in made)
+        for kind, _ in kinds.most_common() if len(kinds) > 1 else ():
+            leave_out({name for name in left if name.split()[1] == kind})
+    size = len(left)
+    while size > 1 and is_time():
+        size, names = (size + 1) // 2, list(left)
+        for start in reversed(range(0, len(names), size)):  # what comes last changes least
+            if len(part := set(names[start : start + size])) < len(left):
+                leave_out(part)
+        size = min(size, len(left))
+    return replace(plan, options={**options, "choices": left}) if len(left) <= CHOICES else plan
 
 
 def _least(
@@ -141,7 +172,7 @@ def _plainer(plan: Plan) -> Iterator[Plan]:
     to system and workload stays: the promise may rest on it."""
     for nodes in range(1, plan.nodes if takes_any_nodes(plan) else 0):
         yield replace(plan, nodes=nodes)
-    for name in plan.options:
+    for name in sorted(plan.options.keys() - {"choices"}):
         yield replace(plan, options={k: v for k, v in plan.options.items() if k != name})
     load = plan.workload
     for name in sorted(load.options.keys() & VARIED - {"keys"}):

@@ -28,6 +28,7 @@ T = TypeVar("T")
 HISTORY = "history.jsonl"
 RESULTS = "results.json"
 PLAN = "plan.yaml"
+CHOICES = "choices.json"  # of a simulated world's schedule
 LOG = "weaklink.log"
 
 # Bytes of a run's file that are read at most: decoded, they may take twenty times as much memory.

@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
 
 from msgspec import Struct, convert
+from msgspec.json import decode
 from msgspec.structs import replace
 
 from weaklink.harness import build
@@ -24,17 +25,19 @@ from weaklink.harness.commands.crew import carry_out
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.checker import INVALID
 from weaklink.harness.error import UserError
+from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.outcome import EXIT_BROKEN, Judged, RunResult, expected, wrongs
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report.words import several
 from weaklink.harness.run import run_plan
-from weaklink.harness.shrink import explicit, shrunk
-from weaklink.harness.store import load_run, write_whole
+from weaklink.harness.shrink import explicit, shrunk, with_fewer_choices
+from weaklink.harness.store import CHOICES, contents, load_run, write_whole
 
 SHRUNK = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
 LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
 AGAIN = 5  # runs of the smallest plan of a live run
 SEEDS = 3  # that are tried with each smaller plan, at least
+SCHEDULE = 0.4  # of the budget, for the schedule of simulated programs once their plan is small
 SHARE = 0.08  # of the budget that each smaller plan gets, where its runs are short
 
 
@@ -92,8 +95,10 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
     looked, wrong = _shown(folder, plan, stored.results.get("results", {}))
     if plan.driver == "live":  # some time is for the runs of the smallest plan
         end -= min(limit / SECOND / 2, AGAIN * stored.results.get("duration_s", 0.0))
+    has_schedule = plan.driver == "sim" and build.has_processes(plan, build.system_of(plan))
+    later = SCHEDULE * limit / SECOND * has_schedule
     longest = max(LONGEST, TIMES * stored.results.get("duration_s", 0.0))
-    tries = _Tries(wrong, looked.expect, SHARE * limit / SECOND, end, longest)
+    tries = _Tries(wrong, looked.expect, SHARE * limit / SECOND, end - later, longest)
     path, flags = folder / SHRUNK, load.Flags(results=results)
 
     def kept(best: Plan) -> tuple[Plan, str]:
@@ -104,16 +109,24 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
 
     try:
         best = shrunk(looked, stored.history, tries.at_once, tries, tries.is_time)
+        is_smallest = tries.is_time()
+        if has_schedule:
+            tries.end = end
+            best = with_fewer_choices(best, _choices(best), tries.at_once, tries.is_time)
     except KeyboardInterrupt as stopped:
         if tries.best:
             kept(tries.best)
             stopped.add_note(f"the smallest plan so far: {path}")
         raise
-    is_smallest = tries.is_time()
+    is_smallest = is_smallest and tries.is_time()
     small, again = kept(best)
     outcome, shown = _ran(small, again, results, tries)
     before = _size(len(explicit(plan, stored.history)), len(stored.history.calls))
     after = _size(len(small.nemesis), outcome.ops)
+    if (choices := small.options.get("choices")) is not None:
+        made = len(decode(contents(folder / CHOICES))) if (folder / CHOICES).exists() else 0
+        before += f" with {several(made, 'choice')} of the schedule"
+        after += f" with {len(choices) or 'none'}"
     runs = several(tries.count, "run")
     gain = f"from {before} to {after}, by {runs}"
     if not tries.best or after == before:
@@ -164,6 +177,15 @@ def _ran(small: Plan, again: str, results: Path, tries: _Tries) -> tuple[RunResu
     return outcome, shown
 
 
+def _choices(plan: Plan) -> dict[str, int]:
+    """Those that are made in the run of simulated programs."""
+    test = build.test(plan)
+    with TemporaryDirectory() as folder:
+        steps = Interpreter(test.generator, plan.concurrency, lambda op: None)
+        test.driver.drive(replace(test.setup, folder=Path(folder)), steps, lambda status: None)
+        return decode(Path(folder, CHOICES).read_bytes(), type=dict[str, int])
+
+
 def _size(faults: int, ops: int) -> str:
     return f"{several(faults, 'fault')} and {several(ops, 'operation')}"
 
@@ -175,14 +197,14 @@ class _Tries:
     def __init__(
         self, wrong: str, expect: Mapping[str, str], patience: float, end: float, longest: float
     ) -> None:
-        self._wrong, self._expect, self._patience, self._end = wrong, expect, patience, end
+        self._wrong, self._expect, self._patience, self.end = wrong, expect, patience, end
         self._longest = longest
         self.count = 0
         self.best: Plan | None = None
 
     def is_time(self) -> bool:
         """Whether there is time left."""
-        return time.monotonic() < self._end
+        return time.monotonic() < self.end
 
     def at_once(self, plan: Plan) -> Plan | None:
         """The plan, if it shows it with its own seed; live, where that says little, never."""

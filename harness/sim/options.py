@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import Meta, Struct, ValidationError, convert
 
 from weaklink.harness.clock import SECOND, US, Nanos, duration, moment
 from weaklink.harness.error import UserError
+from weaklink.harness.world.schedule import DEEPEST
 
 
 class Options(Struct, frozen=True):
@@ -16,7 +17,7 @@ class Options(Struct, frozen=True):
     sync half to one and a half times `fsync`. The run starts `warmup` after the nodes; they go on
     for `settle` after its end. Invariants are checked every `check_every` events. Each node's clock
     is true, or all through the run faster or slower by the share `drift`. The world of programs
-    begins at `date`."""
+    begins at `date`; `depth` and `choices` are those of its schedule (harness.world.schedule)."""
 
     latency: Nanos = 200 * US
     jitter: Nanos = 200 * US
@@ -26,6 +27,8 @@ class Options(Struct, frozen=True):
     check_every: int = 250
     drift: float = 0.0
     date: Nanos | None = None
+    depth: int = 0
+    choices: Mapping[str, int] | None = None
 
     @classmethod
     def of(cls, words: Mapping[str, Any]) -> Options:
@@ -47,6 +50,12 @@ class Options(Struct, frozen=True):
             if "date" in words:
                 name = "date"
                 values[name] = moment(words[name])
-        except (ValueError, TypeError, AttributeError) as error:
+            if "depth" in words:
+                name = "depth"
+                values[name] = convert(words[name], Annotated[int, Meta(ge=0, le=DEEPEST)])
+            if "choices" in words:
+                name = "choices"
+                values[name] = convert(words[name], dict[str, Annotated[int, Meta(ge=0)]])
+        except (ValidationError, ValueError, TypeError, AttributeError) as error:
             raise UserError(f"options.{name}: {error}") from error
         return cls(**values)

@@ -133,9 +133,9 @@ class Beside(Process):
         with open(f"{self._folder}/page", "w+b") as file:
             file.truncate(HEAD.size + SLOTS * SLOT.size)
             self._page = mmap.mmap(file.fileno(), 0)
-        file = Path(self.host.folder) / clocks.FILE
-        has_clock = self.host.folder and file.exists()
-        self._shown = mapped(file, program_clocks.WORDS) if has_clock else None
+        clock = Path(self.host.folder) / clocks.FILE
+        has_clock = self.host.folder and clock.exists()
+        self._shown = mapped(clock, program_clocks.WORDS) if has_clock else None
         self._command, self._cwd, self._log = command, folder, log
         self._environment = {
             **environment,
@@ -209,9 +209,9 @@ class Beside(Process):
         yield "wait", min((when for when, *_ in self._waiting()), default=None), out
 
     def _begin(self, seed: str) -> None:
-        self._rng = Random(seed)
-        environment = {**self._environment, "WEAKLINK_CHANCE": str(self._rng.getrandbits(63))}
-        self._busy = self._rng.choice(BUSY)
+        rng = Random(seed)
+        environment = {**self._environment, "WEAKLINK_CHANCE": str(rng.getrandbits(63))}
+        self._busy = rng.choice(BUSY)
         with open(self._log or os.devnull, "ab") as out:
             try:
                 self.popen = subprocess.Popen(
@@ -302,8 +302,10 @@ class Beside(Process):
     def _plan_hold(self, now: Nanos) -> None:
         """Say after how many steps the next process is held, and for how long."""
         assert self._page is not None
-        if self._busy and self._calm is not None and now >= self._calm:
-            steps, held = self._busy - self._rng.randrange(self._busy), self._rng.choice(HELD)
+        if self._calm is None or now < self._calm:
+            return
+        if steps := self.schedule.choose(f"steps {self.name}", self._busy):
+            held = HELD[self.schedule.choose(f"pause {self.name}", len(HELD)) % len(HELD)]
             struct.pack_into("2q", self._page, STEPS, steps, held)
             self._calm = None
 
@@ -319,12 +321,12 @@ class Beside(Process):
             self._work()
 
     def _settle(self) -> None:
-        """Let all go on who can, one at a time, until none asks for it. Who is next is chance, and
-        so comes from the seed."""
+        """Let all go on who can, one at a time, until none asks for it. Who is next is a choice."""
         assert self._page is not None
         self._sleep()
         while asking := sorted(it for it in self._waiting() if it[0] < 0):
-            self._wake(*self._rng.choice(asking)[1:])
+            place = self.schedule.vary(f"next {self.name}", len(asking)) if asking[1:] else 0
+            self._wake(*asking[place % len(asking)][1:])
             self._sleep()
         struct.pack_into("q", self._page, IS_FREE, 1)
         if self.host.disk is not None:

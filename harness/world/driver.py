@@ -7,7 +7,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -25,26 +25,27 @@ from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.rng import stream
 from weaklink.harness.sim.options import Options
+from weaklink.harness.store import CHOICES
 from weaklink.harness.world.apart import Apart
 from weaklink.harness.world.beside import Beside
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.machine import OWN_HOME, Process
 from weaklink.harness.world.wire import THEIRS, step, told
-from weaklink.harness.world.world import World
+from weaklink.harness.world.world import CONTROLLER, World
 
 # When a node is killed: at once, just after it has sent something, or just before it changes or
 # syncs a file. These are the items that tell it so.
 SENDS, CHANGES = "doom sends", "doom"
 DOOMS = ("", SENDS, CHANGES, CHANGES)
 POINTS = 8  # of that kind, at one of which it is
-OF_THE_WORLD = ("latency", "jitter", "fsync", "date")  # options, for which it has its own defaults
+OF_THE_WORLD = ("latency", "jitter", "fsync", "date", "depth", "choices")  # of the options
 ELSEWHERE = "elsewhere"  # in a run's folder: what was written to the machine's own folders
 NAMED = 5  # of the files that were written outside {data}
 OURS = {"data", "data.old", "backup", "node.log", "clock", "disk"}  # in the folder of a node
 # The variables that nodes see beside those that their plan names: these of the user's, and some
 # that are the same for everybody.
 PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
-CONTROLLER = "weaklink.harness.world.controller"
+MAIN = "weaklink.harness.world.controller"
 # What it would import while it runs: imported first, its template has them.
 ROOMS = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
@@ -75,8 +76,10 @@ class WorldDriver:
                 run = _Run(world, steps, on_status, (self._plan or setup, folder, self._lie))
                 ending = run.drive(_libraries(setup.system))
                 world.end()
+                with suppress(OSError):  # a full disk costs no verdict
+                    (folder / CHOICES).write_bytes(msgspec.json.encode(world.schedule.made))
                 written = [*run.written(), *apart.collect(folder / ELSEWHERE)]
-        notes = [*ending.notes, *world.notes, *filter(None, [apart.lacks])]
+        notes = [*ending.notes, *world.notes, *world.schedule.notes(), *filter(None, [apart.lacks])]
         if run.to_debug:
             node, at = run.to_debug
             notes.append(f"{node} was not stopped: at {show(at)} it was down, or the run was over")
@@ -122,7 +125,6 @@ class _Run:
         self._given: dict[
             Path, set[str]
         ] = {}  # the files that programs are given, by their folders
-        self._rng = stream(world.seed, "doom")
         self._ending: Ending | WeaklinkError | None = None
         self._environment = visible({**os.environ, "PATH": path()})
         world.ended = self._ended
@@ -149,9 +151,9 @@ class _Run:
         theirs = os.environ.get("PYTHONPATH", "")
         ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
         log = str(self._told[1] / "controller.log")
-        needs = CONTROLLER, *ROOMS, *libraries
-        command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {CONTROLLER}.main()"]
-        self._controller = self._world.start(CLIENTS, command, ours, log=log, name="the controller")
+        needs = MAIN, *ROOMS, *libraries
+        command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {MAIN}.main()"]
+        self._controller = self._world.start(CLIENTS, command, ours, log=log, name=CONTROLLER)
         self._world.run()
         if isinstance(self._ending, WeaklinkError):
             raise self._ending
@@ -180,8 +182,11 @@ class _Run:
 
     def _step(self, data: bytes) -> bytes:
         it, steps = step(data), self._steps
-        if it.name == "start" and self.to_debug:
-            self._world.at(self._world.now - it.now + self.to_debug[1], self._debug)
+        if it.name == "start":
+            origin, plan = self._world.now - it.now, self._told[0]
+            self._world.schedule.begin(origin, getattr(plan, "time_limit", 0))
+            if self.to_debug:
+                self._world.at(origin + self.to_debug[1], self._debug)
         if it.op is not None:
             act = steps.completed if it.name == "completed" else steps.observed
             return told(act(it.op, it.now))
@@ -250,11 +255,14 @@ class _Run:
         """Whether a node is to be killed at a point of its work, and not at once."""
         process = self._started[number]
         is_up = process.number in self._world.processes and not process.host.is_paused
-        kind = self._rng.choice(DOOMS) if is_up and not isinstance(process, Beside) else ""
+        if not is_up or isinstance(process, Beside):
+            return False
+        choose = self._world.schedule.choose
+        kind = DOOMS[choose(f"doom {process.name}", len(DOOMS)) % len(DOOMS)]
         if not kind:
             return False
         has_files = self._world.floor and any(Path(process.host.folder).glob("data/*"))
-        item = kind if has_files else SENDS, self._rng.randint(1, POINTS)
+        item = kind if has_files else SENDS, 1 + choose(f"point {process.name}", POINTS)
         for one in self._world.of(process.host):
             self._world.at(self._world.now, self._world.give, one, [item])
         return True

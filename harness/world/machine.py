@@ -22,6 +22,7 @@ from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.error import WorldError
 from weaklink.harness.world import confined, template
 from weaklink.harness.world.disk import Disk
+from weaklink.harness.world.schedule import Schedule
 from weaklink.harness.world.template import INSIDE, Fork
 
 EPOCH = 1_800_000_000 * SECOND  # what wall clocks show when the world begins: 2027-01-15
@@ -92,6 +93,8 @@ class Process:
     """A process of a host, by its `number` in the world. `turns` counts what it said: a moment that
     it waits `until` counts only until then. `waiting` are items for one that is paused. One that
     `is_debugged` may take as long as it likes."""
+
+    schedule: Schedule  # the world's
 
     def __init__(self, number: int, host: Host, parent: int, name: str) -> None:
         self.number, self.host, self.parent, self.name = number, host, parent, name

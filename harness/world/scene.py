@@ -53,10 +53,11 @@ class Program:
 class Scene:
     """A world that stands still until it is told to `run`. `with` it, or `close` it."""
 
-    def __init__(self, seed: int, again: str, date: Nanos = EPOCH) -> None:
+    def __init__(self, seed: int, again: str, date: Nanos = EPOCH, depth: int = 0) -> None:
         self.seed, self._again = seed, again  # the command
         self.is_closed = False
-        self._world = World(seed, [], date=date)
+        self._world = World(seed, [], date=date, depth=depth)
+        self._world.schedule.begin(0)
         self._world.ended = self._ended
         self._programs: list[Program] = []
         self._cuts: list[str] = []

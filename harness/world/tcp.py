@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import errno
 from collections import deque
-from collections.abc import Callable
-from random import Random
+from collections.abc import Callable, Hashable
+from functools import partial
 from typing import Any
 
 from weaklink.harness.clock import MS, SECOND, US, Nanos
 from weaklink.harness.disturbance import Disturbance, Disturbances, Rules, bent
 from weaklink.harness.world.machine import Host, Item, Port, Process, Surroundings
+from weaklink.harness.world.schedule import Schedule
 
 LOCAL = "127.0.0.1"
-AT_HOME = (20 * US, 60 * US)  # from process to process of one host
+AT_HOME = (
+    20 * US,
+    40 * US,
+)  # from process to process of one host: at least, and up to so much more
 AGAIN, LATEST = 200 * MS, 120 * SECOND  # between attempts to send what was lost
 KNOCKS = (1, 2, 4, 8, 16, 32, 64)  # seconds between attempts to connect, as Linux makes them
 LINGERS = 60 * SECOND  # a port is not free before, where its program has closed first
@@ -44,9 +48,11 @@ class End:
 class Network(Disturbances):
     """All connections, and what disturbs the links between hosts."""
 
-    def __init__(self, world: Surroundings, rng: Random, latency: Nanos, jitter: Nanos) -> None:
+    def __init__(
+        self, world: Surroundings, schedule: Schedule, latency: Nanos, jitter: Nanos
+    ) -> None:
         super().__init__()
-        self._world, self._rng = world, rng
+        self._world, self._schedule = world, schedule
         self._latency, self._jitter = latency, jitter
         self._ends: dict[int, End] = {}
         self.ports: dict[Any, Host] = {}  # who is reached at 127.0.0.1, from hosts without the port
@@ -73,18 +79,23 @@ class Network(Disturbances):
 
     # Links
 
-    def _usually(self, source: Host, target: Host) -> Nanos:
+    def _usually(self, source: Host, target: Host, actor: Hashable) -> Nanos:
         """How long something is on its way where nothing is wrong."""
-        if source is target:
-            return self._rng.randrange(*AT_HOME)
-        return self._latency + int(self._rng.random() * self._jitter)
+        least, more = AT_HOME if source is target else (self._latency, self._jitter)
+        held = self._schedule.step(actor, lambda: f"a message from {source.name} to {target.name}")
+        return least + held + self._schedule.vary(f"delay {source.name} {target.name}", more)
 
-    def _takes(self, source: Host, target: Host) -> Nanos:
-        """How long a part of a connection is on its way: what is lost is sent again."""
-        at = self._usually(source, target)
+    def _luck(self, source: Host, target: Host) -> Callable[[], float]:
+        """What decides whom faults strike on a link."""
+        return partial(self._schedule.share, f"fault {source.name} {target.name}")
+
+    def _takes(self, end: End) -> Nanos:
+        """How long something is on its way to an end: what is lost is sent again."""
+        source, target = end.other.host, end.host
+        at = self._usually(source, target, end.number)
         shapes = [it for it in self.link(source, target).shapes if not _loses_all(it)]
         while shapes:
-            at, copies, _ = bent(shapes, at, self._rng.random)
+            at, copies, _ = bent(shapes, at, self._luck(source, target))
             if copies:
                 break
             at += AGAIN
@@ -173,7 +184,7 @@ class Network(Disturbances):
         one.other, two.other = two, one
         one.holders.add(process.number)
         self._ends[one.number], self._ends[two.number] = one, two
-        when = self._world.now + self._takes(process.host, other)
+        when = self._world.now + self._takes(two)
         self._world.at(when, self._knock, one, port, 0)
 
     def _knock(self, end: End, port: Any, tries: int) -> None:
@@ -202,7 +213,7 @@ class Network(Disturbances):
 
     def _toward(self, end: End, item: Item) -> None:
         """Send something to an end."""
-        arrives = self._world.now + self._takes(end.other.host, end.host)
+        arrives = self._world.now + self._takes(end)
         end.last = max(end.last, arrives)
         end.coming.append((end.last, item))
         self.passed += 1
@@ -307,8 +318,9 @@ class Network(Disturbances):
         for host in hosts:
             if self._is_cut(here, host):
                 continue
-            when = self._world.now + self._usually(here, host)
-            when, copies, is_overtaken = bent(self.link(here, host).shapes, when, self._rng.random)
+            when = self._world.now + self._usually(here, host, (here, host))
+            shapes = self.link(here, host).shapes
+            when, copies, is_overtaken = bent(shapes, when, self._luck(here, host))
             if copies and not is_overtaken:  # packets keep their order, unless a fault changes it
                 when = self._arrives[here, host] = max(when, self._arrives.get((here, host), 0))
             for late in copies:

@@ -9,6 +9,7 @@ import compileall
 import fcntl
 import hashlib
 import heapq
+import marshal
 import os
 import shutil
 import socket
@@ -23,14 +24,15 @@ from typing import Any
 from weaklink.harness.clock import MS, US, Nanos
 from weaklink.harness.error import WorldError
 from weaklink.harness.live.compile import built
-from weaklink.harness.rng import stream
 from weaklink.harness.world import confined
 from weaklink.harness.world.machine import EPOCH, PATIENCE, Host, Item, Process
+from weaklink.harness.world.schedule import Schedule
 from weaklink.harness.world.tcp import AT_HOME, Network
 from weaklink.harness.world.template import INSIDE, VARIABLE
 
 FLOOR = Path(__file__).with_name("native") / "floor.c"
 PREFIX = "weaklink-world-"  # of its folder
+CONTROLLER = "the controller"  # the name of the one process that is not under test
 PARTLY = "clocks, sleeps and connections of C code are not simulated"
 ONLY_PYTHON = (
     "only Python programs can be simulated, without its options -I, -E and -S. "
@@ -40,7 +42,8 @@ ONLY_PYTHON = (
 
 class World:
     """`names` are the hosts; clients live on that of CLIENTS. `floor` is the library below Python,
-    or "" where there is none, and `lacks` says why. Wall clocks begin at `date`. Whoever makes one
+    or "" where there is none, and `lacks` says why. Wall clocks begin at `date`. `depth` and
+    `choices` are those of its `schedule`. Whoever makes one
     must `close` it."""
 
     def __init__(
@@ -52,6 +55,8 @@ class World:
         jitter: Nanos = MS,
         fsync: Nanos = MS,
         date: Nanos = EPOCH,
+        depth: int = 0,
+        choices: Mapping[str, int] | None = None,
     ) -> None:
         self.seed = seed
         self.now: Nanos = 0
@@ -63,7 +68,8 @@ class World:
         self.ended: Callable[[Process], None] = lambda process: None  # is told of each
         # What processes may ask for beside the usual.
         self.calls: dict[str, Callable[..., Any]] = {}
-        self.network = Network(self, stream(seed, "network"), latency, jitter)
+        self.schedule = Schedule(seed, lambda: self.now, depth, choices)
+        self.network = Network(self, self.schedule, latency, jitter)
         self.notes: dict[str, None] = {}  # what a reader of the run should know
         self.floor = self.lacks = ""
         try:
@@ -87,6 +93,8 @@ class World:
         self._door.bind(f"{self.folder}/door")
         self._door.listen(64)
         self._does: dict[str, Callable[..., Any]] = {
+            "choose": self._choose,
+            "thread": self._thread,
             "doomed": self._doomed,
             "fork": self._fork,
             "kill": self._signal,
@@ -210,7 +218,8 @@ class World:
             process.waiting += items
             return
         self.turns += 1
-        self._trace.update(repr((self.now, process.number, items)).encode())
+        if not (items and isinstance(items[0], dict)):  # its settings name folders
+            self._trace.update(marshal.dumps((self.now, process.number, [*items]), 2))
         process.say(process.host.shown(self.now), items)
         self._hear(process)
         if self._coming:
@@ -258,6 +267,7 @@ class World:
     def _new(self, host: Host, parent: int, name: str, kind: type[Process] = Process) -> Process:
         self._numbers += 1
         process = self.processes[self._numbers] = kind(self._numbers, host, parent, name)
+        process.schedule = self.schedule
         return process
 
     def _let_in(self) -> None:
@@ -314,6 +324,8 @@ class World:
             "fsync": self._fsync,
             "seed": f"{self.seed}/{process.number}",
             "parent": process.parent,
+            "is_scheduled": process.name != CONTROLLER,
+            "is_held": self.schedule.holds,
         }
         self.give(process, [settings])  # type: ignore[list-item]
 
@@ -347,6 +359,14 @@ class World:
         child = self._new(process.host, process.number, process.name)
         self._coming.append(child)
         return child.number
+
+    def _choose(self, process: Process, what: str, below: int) -> int:
+        return self.schedule.vary(f"{what} {process.host.name}", below)
+
+    def _thread(self, process: Process, thread: int, place: str) -> Nanos:
+        """For how long a thread is held before it goes on."""
+        who = f"a thread of {process.name}{f' in {place}' if place else ''}"
+        return self.schedule.step((process.number, thread), lambda: who)
 
     def _note(self, process: Process, sentence: str) -> None:
         self.notes[f"{process.name}: {sentence}"] = None

@@ -40,6 +40,7 @@ def begin():
     """Come into the world, and be what it says."""
     clock.begin(line.begin())
     files.begin()
+    threads.begin()
     disks.begin()
     floor.begin()
     processes.begin()

@@ -28,9 +28,6 @@ _now, _wall, _turn = (
     ctypes.c_int64.in_dll(floor, "weaklink_" + name) if has_floor else ctypes.c_int64()
     for name in ("now", "wall", "turn")
 )
-inner = (
-    random.Random()
-)  # which thread goes on: ours, so that it does not disturb the program's chance
 system = random.Random()  # all chance that a program would have from the system
 _obeyed = []  # control files, which must stay where they are
 
@@ -63,7 +60,6 @@ def obey(name, count):
 
 def seed(text):
     """Begin all chance anew."""
-    inner.seed("inner/" + text)
     system.seed("system/" + text)
     random.seed()
 

@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 
-from weaklink_inside import line, threads
+from weaklink_inside import line, modules, threads
 
 HERE = os.path.dirname(__file__)
 LIBRARIES = os.path.dirname(os.__file__), "<"
@@ -134,6 +134,8 @@ class Debugger(pdb.Pdb):
     def set_quit(self):
         """End the world."""
         line.ask("quit")
+
+    trace_dispatch = modules.unwatched(pdb.Pdb.trace_dispatch)
 
     def cmdloop(self, intro=None):
         """Commands are read from descriptor 0, which alone lets people edit their lines."""

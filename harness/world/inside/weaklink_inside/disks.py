@@ -27,7 +27,7 @@ def sync(file, wait):
         clock.floor.weaklink_syncs(os.fsencode(file))
     if _words[DELAY]:
         _words[SLOWED] += 1
-    takes = clock.inner.randint(line.me["fsync"] // 20, 2 * line.me["fsync"])
+    takes = line.me["fsync"] // 20 + line.choose("sync", 2 * line.me["fsync"])
     wait(clock.now() + takes + _words[DELAY])
     if line.me["is_kept"]:
         line.ask("sync", file)

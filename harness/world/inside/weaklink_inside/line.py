@@ -64,8 +64,9 @@ def write(fd, what):
 
 def say(kind, until=None):
     """Send what is in the outbox, and why."""
-    write(fd, (kind, until, outbox))
-    outbox.clear()
+    said = outbox[:]
+    del outbox[: len(said)]  # what is collected meanwhile may close its sockets
+    write(fd, (kind, until, said))
 
 
 def hear():
@@ -78,6 +79,11 @@ def ask(*question):
     outbox.append(question)
     say("ask")
     return hear()[1][0]
+
+
+def choose(what, below):
+    """A number of the world's schedule, of which 0 is the ordinary thing."""
+    return ask("choose", what, below) if me["is_scheduled"] else 0
 
 
 def note(sentence):

@@ -7,7 +7,7 @@ import os
 import posix
 import sys
 
-from weaklink_inside import sockets, tls
+from weaklink_inside import sockets, threads, tls
 
 _OURS = os.path.abspath(__file__).rpartition("/harness/")[0]  # the folder of weaklink
 HIDDEN = {"uvloop", "_billiard"}  # as if they were not installed: who uses them can do without
@@ -72,14 +72,29 @@ class Finder:
         return spec
 
 
+def unwatched(debug):
+    """Who debugs takes locks, too, which must not change the run."""
+
+    def wrapped(*args, **kwargs):
+        threads.unwatched += 1
+        try:
+            return debug(*args, **kwargs)
+        finally:
+            threads.unwatched -= 1
+
+    return wrapped
+
+
+@unwatched
 def _stop_here(*_, **__):
     """breakpoint()."""
     from weaklink_inside import debugging  # which takes time to import
 
     if debugger := debugging.debugger():
-        debugger.set_trace(sys._getframe(1))
+        debugger.set_trace(sys._getframe(2))
 
 
+@unwatched
 def _look():
     """The world wants somebody to look at the program."""
     from weaklink_inside import debugging

@@ -259,6 +259,7 @@ def killpg(group, number):
 
 def end(code=None):
     """os._exit; what was sent last still goes out."""
+    threads.unwatched += 1
     line.say("end")
     floor.leave()
     if code is not None:

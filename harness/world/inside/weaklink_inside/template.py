@@ -231,7 +231,7 @@ def _import(statements, variables):
 def _serve():
     """Returns in each fork, with what it is to be."""
     wall, statements, variables = line.read(0)
-    line.me, sys.argv = Nobody(wall=wall, seed="template"), Arguments([""])
+    line.me, sys.argv = Nobody(wall=wall, seed="template", is_scheduled=False), Arguments([""])
     clock.begin(0)
     os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())  # else sysconfig asks for $HOME
     line.write(0, _import(statements, variables))

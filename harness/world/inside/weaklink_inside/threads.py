@@ -1,9 +1,12 @@
-"""Threads: one runs at a time, and gives way only where it waits. Which one goes on then is drawn.
+"""Threads: one runs at a time, and gives way where it waits. Which one goes on then is a choice of
+the world's schedule. Where that searches orders, a thread may also be held around each lock.
 
 The threads are real. Each stands at a gate, a real lock, until it is its turn; everything else that
 threads wait for, locks above all, is simulated."""
 
 import _thread
+import gc
+import os
 import sys
 
 from weaklink_inside import clock, line
@@ -12,6 +15,8 @@ _Gate, _start_real, get_ident = _thread.allocate_lock, _thread.start_new_thread,
 SPINS = 100  # looks in vain, before time passes
 MANY = 10_000  # locks taken in a turn: who does that may wait for a variable to change
 LONGEST = 10_000_000  # ns that pass at a time for who does so
+HERE = os.path.dirname(__file__)
+NOT_THE_PROGRAM = HERE, os.path.dirname(os.__file__), "<"
 _taken = 0
 
 
@@ -19,12 +24,16 @@ class Thread:
     """A thread, and what it waits for: until `ready()` is true, or until a moment. Neither: it can
     go on."""
 
-    __slots__ = ("gate", "ready", "until")
+    __slots__ = ("gate", "is_held", "number", "ready", "since", "until")
+    count = 0
 
     def __init__(self):
         self.gate = _Gate()
         self.gate.acquire()
         self.ready = self.until = None
+        self.is_held = False
+        self.number = Thread.count = Thread.count + 1
+        self.since = 0  # how many switches there had been when it last went on
 
     def can_go_on(self):
         """Whether what it waits for has come, or a signal that the main thread has to handle."""
@@ -32,7 +41,8 @@ class Thread:
             return True
         if self.until is not None and self.until <= clock.now():
             return True
-        return (self.ready is not None and self.ready()) or (self is main and bool(signals))
+        is_signalled = self is main and bool(signals) and not self.is_held
+        return (self.ready is not None and self.ready()) or is_signalled
 
 
 current = main = Thread()
@@ -42,6 +52,8 @@ handled = 0  # how many it has handled
 handle_signal = None  # signals.py
 take = None  # sockets.py: takes an item from the world
 await_children = None  # files.py: of programs that are not simulated
+unwatched = 1  # for how many reasons the world is not told of steps
+_switches = 0
 traced = None  # debugging.py: has the thread that goes on traced
 
 
@@ -66,6 +78,47 @@ def wait(ready=None, until=None):
             return False
         if until is not None and until <= clock.now():
             return ready is not None and ready()
+
+
+def begin():
+    """Take steps, if the world wants to know of them."""
+    global unwatched
+    if line.me["is_held"] and line.me["is_scheduled"]:
+        unwatched = 0
+        gc.callbacks.append(_collecting)
+
+
+def _collecting(phase, _):
+    """The collector may come in the middle of anything, also of a question to the world."""
+    global unwatched
+    unwatched += 1 if phase == "start" else -1
+
+
+def _step():
+    """A thread is about to take a lock, or has given one back: the world may hold it for a while.
+    No signal is handled meanwhile, as none is within a lock's own code."""
+    frame = sys._getframe(2)
+    if len(threads) == 1 or frame.f_code.co_filename.startswith("<frozen importlib"):
+        return
+    me = current
+    if held := line.ask("thread", me.number, _place(frame)):
+        me.is_held, me.until = True, clock.now() + held
+        if _give_way():
+            me.gate.acquire()
+        me.is_held, me.until = False, None
+
+
+def _place(frame):
+    """The innermost line that is neither Python's own nor ours."""
+    while frame and frame.f_code.co_filename.startswith(NOT_THE_PROGRAM):
+        if "-packages/" in frame.f_code.co_filename and not frame.f_code.co_filename.startswith(
+            HERE
+        ):
+            break
+        frame = frame.f_back
+    if frame is None:
+        return ""
+    return f"{frame.f_code.co_name} ({os.path.basename(frame.f_code.co_filename)}:{frame.f_lineno})"
 
 
 _spins = [0, 0]  # the moment, and how often somebody looked in vain without waiting
@@ -95,14 +148,19 @@ def leap():
 def _give_way():
     """Let a thread go on that can. Where none can, the world goes on. Whether it is another thread:
     then the caller has to wait at its gate, even if its turn has come again by then."""
-    global current
+    global current, _switches
     while True:
         able = [thread for thread in threads if thread.can_go_on()]
         if able:
             break
         if not await_children():
             turn()
-    before, current = current, able[0] if len(able) == 1 else clock.inner.choice(able)
+    place = 0
+    if len(able) > 1:  # ordinarily it is the turn of who has waited longest
+        able.sort(key=lambda thread: thread.since)
+        place = line.choose("next", len(able)) % len(able)
+    before, current = current, able[place]
+    current.since = _switches = _switches + 1
     if current is not before:
         current.gate.release()
         return True
@@ -173,6 +231,8 @@ class Lock:
         _taken += 1
         if _taken > MANY:
             leap()
+        if not unwatched:
+            _step()
         if self.held:
             until = None if timeout is None or timeout < 0 else clock.after(timeout)
             if not blocking or not wait(self._is_free, until):
@@ -184,6 +244,8 @@ class Lock:
         if not self.held:
             raise RuntimeError("release unlocked lock")
         self.held = False
+        if not unwatched:
+            _step()
 
     def locked(self):
         return self.held
