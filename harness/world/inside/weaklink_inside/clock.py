@@ -62,6 +62,8 @@ def seed(text):
     """Begin all chance anew."""
     system.seed("system/" + text)
     random.seed()
+    if has_floor:
+        ctypes.c_uint64.in_dll(floor, "weaklink_chance").value = system.getrandbits(64)
 
 
 def now():
