@@ -58,7 +58,8 @@ def test_a_seed_gives_the_same_history_everywhere(tmp_path: Path) -> None:
         busy.kill()
         busy.wait()
     for name in ("history.jsonl", "n1/node.log", "n2/node.log", "n3/node.log"):
-        assert (one / name).read_bytes() == (other / name).read_bytes()
+        theirs = (other / name).read_text().replace("quite/another/docs", "one/docs")  # tracebacks
+        assert (one / name).read_text() == theirs
     assert len((one / "history.jsonl").read_text().splitlines()) > 100
 
 
