@@ -216,10 +216,10 @@ def _places(built: System) -> list[str]:
 
 def _fault(name: str, built: System, at: str | None, is_live: bool, rng: Random) -> Named:
     """A fault that is drawn, at this node or role or else anywhere."""
-    anywhere = [*_places(built), "one", "minority", "majority", "all"]
-    targets = at or rng.choice(anywhere)
-    options: dict[str, Any] = {"targets": targets}
     services = sorted(getattr(built, "services", ()))
+    counts = () if len(services) > 1 else ("one", "minority", "majority", "all")  # of one service
+    targets = at or rng.choice([*_places(built), *counts])
+    options: dict[str, Any] = {"targets": targets}
     if name == "partition" and len(services) > 1 and rng.random() < 0.5:
         return Named(name, {"links": [rng.sample(services, 2)]} | _schedule(built, is_live, rng))
     if name == "partition":
@@ -275,7 +275,7 @@ def _copies(plan: Plan, rng: Random) -> Named:
 def _schedule(built: System, is_live: bool, rng: Random) -> dict[str, Any]:
     """By chance, by the clock, or at a moment of the system's own."""
     lasts = _between(rng, *(LIVE if is_live else PROGRAMS if foreign(built) else CORES))
-    words = sorted({*built.roles, *getattr(built, "states", ())})
+    words = sorted({*_changing(built), *getattr(built, "states", ())})
     way = rng.choice(("interval", "at", "when" if words else "at"))
     if way == "interval":
         return {"interval": _ms(lasts)}
@@ -284,6 +284,15 @@ def _schedule(built: System, is_live: bool, rng: Random) -> dict[str, Any]:
         return {"at": _ms(begins), "for": _ms(lasts), "every": _ms(lasts + rests)}
     after = rng.choice((0, 0, _between(rng, 1, 300)))
     return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts)}
+
+
+def _changing(built: System) -> set[str]:
+    """The roles that nodes may come to have. The only node of a service always has the same."""
+    database, services = foreign(built), getattr(built, "services", {})
+    if database is None or not services:
+        return {*built.roles}
+    several = [nodes[0] for nodes in services.values() if len(nodes) > 1]
+    return {role for node in several for role in database.part(node).roles}
 
 
 def _between(rng: Random, low: float, high: float) -> float:

@@ -62,3 +62,11 @@ def test_a_mistake_is_found_and_kept_with_the_command_that_draws_it_again(
     histories = sorted(tmp_path.glob("results/explore-split/2*/history.jsonl"))
     first, second = (path.read_bytes() for path in histories)
     assert first == second
+
+
+def test_faults_of_services_name_their_service_and_wait_for_no_role_that_never_changes() -> None:
+    base = [load_plan(PLANS / "mended" / "saq.yaml", ["driver=sim"])]
+    faults = [fault for seed in range(30) for fault in drawn(base, seed).nemesis]
+    assert not [fault for fault in faults if "when" in fault.options]
+    killed = {str(fault.options["targets"]).rstrip("1") for fault in faults if fault.name == "kill"}
+    assert killed == {"api", "db", "worker"}
