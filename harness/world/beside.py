@@ -110,6 +110,7 @@ class Beside(Process):
         self._ports: dict[int, str] = {}  # where it listens, and the names of the sockets
         self._rest = Rest()
         self._out: list[Item] = []
+        self._doom = 0  # before which of its next answers it is killed; 0: none
         self.popen: subprocess.Popen[bytes] | None = None
         self._page: mmap.mmap | None = None
         self._busy = 0  # one of BUSY
@@ -230,6 +231,8 @@ class Beside(Process):
         """Something that has arrived."""
         if what == "signal" and self._handle >= 0:
             signal.pidfd_send_signal(self._handle, rest[0])
+        elif what == "doom sends":
+            self._doom = rest[0]
         line = self._lines.get(rest[0]) if rest else None
         if line is None:
             return
@@ -252,6 +255,14 @@ class Beside(Process):
         else:
             self._talking.register(self._lines[end].socket, selectors.EVENT_READ, end)
 
+    def _answer(self, end: int, said: bytes) -> None:
+        """Send what it has said, unless it is killed now: the work is done, and nobody is told."""
+        if self._doom == 1:
+            self._out.append(("doomed", "before answering"))
+        else:
+            self._doom = max(0, self._doom - 1)
+            self._out.append(("data", end, said))
+
     def _hang_up(self, end: int) -> None:
         self._talking.unregister(self._lines[end].socket)
         self._lines.pop(end).socket.close()
@@ -273,7 +284,7 @@ class Beside(Process):
                 line = self._lines[end]
                 said, is_over = line.pull()
                 if said:
-                    self._out.append(("data", end, said))
+                    self._answer(end, said)
                 if is_over:
                     self._hang_up(end)
                 elif len(said) >= LUMP:  # it may have waited for room

@@ -34,7 +34,7 @@ from weaklink.harness.world.wire import THEIRS, step, told
 from weaklink.harness.world.world import CONTROLLER, World
 
 # When a node is killed: at once, just after it has sent something, or just before it changes or
-# syncs a file. These are the items that tell it so.
+# syncs a file; a database just before it answers. These are the items that tell it so.
 SENDS, CHANGES = "doom sends", "doom"
 DOOMS = ("", SENDS, CHANGES, CHANGES)
 POINTS = 8  # of that kind, at one of which it is
@@ -260,14 +260,15 @@ class _Run:
         """Whether a node is to be killed at a point of its work, and not at once."""
         process = self._started[number]
         is_up = process.number in self._world.processes and not process.host.is_paused
-        if not is_up or isinstance(process, Beside):
+        if not is_up:
             return False
         choose = self._world.schedule.choose
         kind = DOOMS[choose(f"doom {process.name}", len(DOOMS)) % len(DOOMS)]
         if not kind:
             return False
         has_files = self._world.floor and any(Path(process.host.folder).glob("data/*"))
-        item = kind if has_files else SENDS, 1 + choose(f"point {process.name}", POINTS)
+        kind = kind if has_files and not isinstance(process, Beside) else SENDS
+        item = kind, 1 + choose(f"point {process.name}", POINTS)
         for one in self._world.of(process.host):
             self._world.at(self._world.now, self._world.give, one, [item])
         return True

@@ -39,18 +39,20 @@ for words in sys.argv[1:]:
 """
 
 
-def asked(folder: Path, *questions: Sequence[str]) -> tuple[str, str]:
-    """What a Valkey answers to one client after another, which it is killed after; and the
-    fingerprint of all that happened."""
+def asked(folder: Path, *questions: Sequence[str], doom: int = 0) -> tuple[str, str]:
+    """What a Valkey answers to one client after another, which it is killed after, or before the
+    answer of this number; and the fingerprint of all that happened."""
     folder.mkdir()
     log = folder / "client.log"
     world = World(1, ["db", "client"])
     left = list(questions)
 
     def serve() -> None:
-        world.start(
+        server = world.start(
             "db", VALKEY, ENVIRONMENT, folder=str(folder), log=str(folder / "log"), kind=Beside
         )
+        if doom:
+            world.at(world.now + SECOND, world.give, server, [("doom sends", doom)])
         world.at(world.now + SECOND, ask)
 
     def ask() -> None:
@@ -59,7 +61,8 @@ def asked(folder: Path, *questions: Sequence[str]) -> tuple[str, str]:
 
     def ended(process: Process) -> None:
         if process.host.name == "client":
-            world.kill(next(iter(world.of(world.hosts["db"]))))
+            for server in list(world.of(world.hosts["db"])):
+                world.kill(server)
             world.is_over = not left
             if left:
                 world.at(world.now + 100 * MS, serve)
@@ -84,6 +87,13 @@ def test_its_time_is_simulated_and_what_it_wrote_outlives_a_kill(tmp_path: Path)
     assert "GET b -> ['$1', '2'" in said
     assert "BLPOP jobs 3 -> ['*-1'" in said
     assert asked(tmp_path / "other", first, then) == (said, fingerprint)
+
+
+@pytest.mark.needs("system: valkey")
+def test_it_can_be_killed_when_it_has_done_its_work_and_has_not_answered(tmp_path: Path) -> None:
+    said, _ = asked(tmp_path / "one", ["INCR a", "INCR a"], ["GET a"], doom=2)
+    assert "INCR a -> [':1'" in said and "':2'" not in said
+    assert "GET a -> ['$1', '2'" in said
 
 
 def plan(**fields: object) -> Plan:
