@@ -24,6 +24,7 @@ AT_HOME = (
 AGAIN, LATEST = 200 * MS, 120 * SECOND  # between attempts to send what was lost
 KNOCKS = (1, 2, 4, 8, 16, 32, 64)  # seconds between attempts to connect, as Linux makes them
 LINGERS = 60 * SECOND  # a port is not free before, where its program has closed first
+APART = 4  # of so many parts that follow another at once, one arrives by itself
 LUMP = 1 << 16  # bytes that were read, before the sender is told
 LENT = range(32768, 61000)  # ports for who asks for any
 STREAM, DATAGRAM = "stream", "datagram"
@@ -39,6 +40,7 @@ class End:
         self.holders: set[int] = set()
         self.coming: deque[tuple[Nanos, Item]] = deque()
         self.last: Nanos = 0  # when the last of them arrives: nothing overtakes
+        self.sent: Nanos = 0  # when that was sent
         self.again: Nanos = 0
         self.waits = self.is_shut = False  # to be accepted; its program sends no more
         self.unread = self.read = 0  # bytes: not read yet; read, and the sender not told
@@ -212,9 +214,11 @@ class Network(Disturbances):
                 self._world.give(process, [("knock", port)])
 
     def _toward(self, end: End, item: Item) -> None:
-        """Send something to an end."""
-        arrives = self._world.now + self._takes(end)
-        end.last = max(end.last, arrives)
+        """Send something to an end. What is sent at one moment ordinarily arrives together."""
+        now = self._world.now
+        is_next = bool(end.coming) and end.sent == now
+        if not is_next or self._schedule.vary("apart", APART) == APART - 1:
+            end.last, end.sent = max(end.last, now + self._takes(end)), now
         end.coming.append((end.last, item))
         self.passed += 1
         if len(end.coming) == 1:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -28,6 +29,12 @@ from weaklink.systems.external.clients.transport import Transport
 METHODS = ("get", "put", "post", "patch", "delete")
 REDIRECTS = (301, 302, 307, 308)
 MOST_REDIRECTS = 3
+USUAL = {  # headers, as httpx sends them
+    "Accept": "*/*",
+    "Accept-Encoding": "gzip, deflate",
+    "Connection": "keep-alive",
+    "User-Agent": f"python-httpx/{httpx.__version__}",
+}
 
 
 class Http(Struct, frozen=True, forbid_unknown_fields=True):
@@ -127,14 +134,17 @@ class ByHttp:
 
     async def open(self, place: Place, port: str) -> Client:
         """A client with a connection of its own."""
-        return HttpClient(self, place, port, connection(place, port, headers=self.headers))
+        return HttpClient(self, place, port)
 
 
 class HttpClient:
     """A client at one node."""
 
-    def __init__(self, way: ByHttp, place: Place, port: str, http: httpx.AsyncClient) -> None:
-        self._way, self._place, self._port, self._http = way, place, port, http
+    def __init__(self, way: ByHttp, place: Place, port: str) -> None:
+        self._way, self._place, self._port = way, place, port
+        self._transport, self._cookies = Transport(), httpx.Cookies()
+        self._headers = httpx.Headers(USUAL)
+        self._headers.update({name: written(text, {}) for name, text in way.headers.items()})
 
     async def invoke(self, op: Op) -> Op:
         """Ask once. Of several requests the last says what came of the operation; one before it
@@ -185,7 +195,7 @@ class HttpClient:
             request["url"] = f"http://{place.at(self._port)}{path}"
         for _ in range(MOST_REDIRECTS + 1):
             try:
-                answer = await self._http.request(**request)
+                answer = await self._request(**request)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
                 raise Refused("unavailable", error_text(error)) from error
             except httpx.HTTPError as error:
@@ -209,6 +219,23 @@ class HttpClient:
         is_certain = 300 <= status < 500 and status != 408
         raise (Refused if is_certain else Unsure)(f"status-{status}", answer.text[:200])
 
+    async def _request(
+        self, method: str, url: str, headers: Mapping[str, str], **body: Any
+    ) -> httpx.Response:
+        """What an `httpx.AsyncClient` would do, which takes longer for it than many a node."""
+        request = httpx.Request(
+            method,
+            _url(f"http://{self._place.at(self._port)}", url),
+            headers=self._headers,
+            cookies=self._cookies or None,
+            **body,
+        )
+        request.headers.update(headers)
+        answer = await self._transport.handle_async_request(request)
+        if "set-cookie" in answer.headers:
+            self._cookies.extract_cookies(answer)
+        return answer
+
     def _leader(self, answer: httpx.Response) -> str:
         """Whom a node names instead of doing it, if the plan says to go there; else ""."""
         follow = self._way.follow
@@ -221,7 +248,12 @@ class HttpClient:
 
     async def close(self) -> None:
         """Close the connection."""
-        await self._http.aclose()
+        await self._transport.aclose()
+
+
+@functools.lru_cache(1024)
+def _url(base: str, path: str) -> httpx.URL:
+    return httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
 
 
 def _half_done(error: Refused) -> Refused | Unsure:

@@ -26,6 +26,7 @@ _library = clock.floor
 pipes = set()  # descriptors of ours
 direct = set()  # those that lead to programs which are not simulated, and their pidfds
 _hoped, _silent = set(), set()  # of these: who is waited for, and who has said nothing for a second
+_polls = {}  # by descriptor, what asks the system about it
 is_shared = False  # other processes of this host may hold our pipes, too
 
 
@@ -49,9 +50,11 @@ def state(fd):
     """What can be done with a descriptor now, in poll's bits."""
     socket = sockets.by_fd.get(fd)
     if socket is None:
-        poll = _Poll()
-        poll.register(fd, IN | OUT)
-        bits = next((bits for _, bits in poll.poll(0)), 0)
+        if fd not in _polls:
+            _polls[fd] = _Poll()
+            _polls[fd].register(fd, IN | OUT)
+        found = _polls[fd].poll(0)
+        bits = found[0][1] if found else 0
         if fd in direct and not bits & (IN | HUP) and fd not in _silent:
             _hoped.add(fd)
         return bits

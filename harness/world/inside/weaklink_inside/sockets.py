@@ -25,7 +25,8 @@ IN, OUT, ERR, HUP, RDHUP = (
 
 files = None  # the module, which is imported after this one
 by_fd = {}  # not those of pairs
-closed = {}  # how often each descriptor was closed: epoll forgets it then
+closed = {}  # when each descriptor was last closed, by `closings`: epoll forgets it then
+closings = 0
 bound = {}  # by kind and port
 ends = {}  # of connections, by number
 _count = 0
@@ -207,9 +208,10 @@ threads.take = take
 
 def close(fd):
     """os.close, of any."""
+    global closings
     state = by_fd.pop(fd, None)
     _close(fd)
-    closed[fd] = closed.get(fd, 0) + 1
+    closed[fd] = closings = closings + 1
     if state is None:
         return
     state.count -= 1

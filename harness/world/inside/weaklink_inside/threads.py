@@ -24,7 +24,7 @@ class Thread:
     """A thread, and what it waits for: until `ready()` is true, or until a moment. Neither: it can
     go on."""
 
-    __slots__ = ("gate", "is_held", "number", "ready", "since", "until")
+    __slots__ = ("found", "gate", "has_looked", "is_held", "number", "ready", "since", "until")
     count = 0
 
     def __init__(self):
@@ -32,6 +32,8 @@ class Thread:
         self.gate.acquire()
         self.ready = self.until = None
         self.is_held = False
+        self.has_looked = False  # just now, in vain
+        self.found = None  # what `ready` said last
         self.number = Thread.count = Thread.count + 1
         self.since = 0  # how many switches there had been when it last went on
 
@@ -39,10 +41,13 @@ class Thread:
         """Whether what it waits for has come, or a signal that the main thread has to handle."""
         if self.until is None and self.ready is None:
             return True
+        self.found = None
         if self.until is not None and self.until <= clock.now():
             return True
-        is_signalled = self is main and bool(signals) and not self.is_held
-        return (self.ready is not None and self.ready()) or is_signalled
+        if self.ready is not None and not self.has_looked:
+            self.found = self.ready()
+        self.has_looked = False
+        return self.found or (self is main and signals and not self.is_held)
 
 
 current = main = Thread()
@@ -65,12 +70,15 @@ def wait(ready=None, until=None):
     while True:
         if ready is not None and (found := ready()):
             return found
-        me.ready, me.until = ready, until
+        me.ready, me.until, me.has_looked = ready, until, True
         if _give_way():
             me.gate.acquire()
         if traced:
             traced()
-        me.ready = me.until = None
+        found = me.found
+        me.ready = me.until = me.found = None
+        if found and not (me is main and signals):
+            return found
         while me is main and signals:
             handled += 1
             handle_signal(signals.pop(0))

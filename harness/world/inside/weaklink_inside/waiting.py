@@ -6,6 +6,7 @@ import select as real
 from weaklink_inside import clock, files, sockets, threads
 from weaklink_inside.sockets import ERR, HUP, IN, OUT
 
+ALWAYS = ERR | HUP | real.POLLNVAL  # are told unasked
 ONCE, EDGE = real.EPOLLONESHOT, real.EPOLLET
 
 
@@ -46,12 +47,8 @@ class Poll:
 
     def _ready(self):
         """What can be done now: pairs of a descriptor and its bits."""
-        found = []
-        for fd, mask in self._wanted.items():
-            bits = files.state(fd) & (mask | ERR | HUP | real.POLLNVAL)
-            if bits:
-                found.append((fd, bits))
-        return found
+        state, wanted = files.state, self._wanted.items()
+        return [(fd, bits) for fd, mask in wanted if (bits := state(fd) & (mask | ALWAYS))]
 
     def poll(self, timeout=None, maxevents=-1):
         if timeout is None or timeout < 0:
@@ -70,9 +67,13 @@ class Epoll(Poll):
     def __init__(self, *_, **__):
         super().__init__()
         self._lives = {}  # by descriptor, which of its lives is meant
+        self._closings = 0  # of all descriptors, when it last looked
         self._told = {}  # by descriptor, of what
 
     def _forget_closed(self):
+        if self._closings == sockets.closings:
+            return
+        self._closings = sockets.closings
         for fd, life in list(self._lives.items()):
             if sockets.closed.get(fd) != life:
                 del self._lives[fd], self._wanted[fd]
@@ -105,9 +106,10 @@ class Epoll(Poll):
 
     def _ready(self):
         self._forget_closed()
-        return [
+        found = Poll._ready(self)
+        return found and [
             (fd, bits)
-            for fd, bits in super()._ready()
+            for fd, bits in found
             if self._wanted[fd] & ~(ONCE | EDGE)
             and not (self._wanted[fd] & EDGE and self._told.get(fd) == self._news(fd, bits))
         ]
