@@ -22,7 +22,7 @@ system:
               for job in await app.job_manager.get_stalled_jobs():
                   await app.job_manager.retry_job(job)
     worker: {<<: *app, command: [procrastinate, worker, --concurrency, "4"], once: false,
-      depends_on: schema, restart: always, nodes: 2}
+      depends_on: schema, restart: always}
 workload:
   operations:
     job:
