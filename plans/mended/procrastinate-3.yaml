@@ -16,7 +16,7 @@ system:
           async def note(id):
               await asyncio.sleep(0.5)
               await app.connector.execute_query_async("insert into done values (%(id)s)", id=id)
-          @app.periodic(cron="* * * * * */2")
+          @app.periodic(cron="* * * * * *")
           @app.task(name="again")
           async def again(timestamp):
               for job in await app.job_manager.get_stalled_jobs():
