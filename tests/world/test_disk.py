@@ -11,7 +11,10 @@ from typing import Any
 
 import pytest
 
+from tests.seeds import Seeds
 from weaklink.harness.build import load_plan
+from weaklink.harness.explore import drawn
+from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.run import run_plan
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.world import World
@@ -160,3 +163,14 @@ def test_faults_of_simulated_programs_are_proved(
     assert told["clock bump-clock"]["moved_ms"] == told["clock bump-clock"]["off_ms"] == 30_000
     assert told["restart"]["signal 15"] > 0 and told["upgrade"]["signal 15"] > 0
     assert told["disk slow-disk"]["slowed"] > 0 and told["disk fill-disk"]["refused"] > 0
+
+
+CUTS = "[{fault: lose-unsynced, targets: [leader, all]}, {fault: torn-write, targets: [leader]}]"
+
+
+@needs_cc
+def test_store_passes_drawn_runs_with_power_cuts(seeds: Seeds) -> None:
+    plan = load_plan(KVD, ["driver=sim", f"nemesis={CUTS}", "nemesis_interval=1s"])
+    for seed in seeds(1):
+        came = run_plan(drawn([plan], seed), results=None, started=datetime.now(UTC))
+        assert came.exit in (EXIT_OK, EXIT_UNKNOWN), came.failure
