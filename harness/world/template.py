@@ -34,7 +34,7 @@ INSIDE = Path(__file__).with_name("inside")
 VARIABLE = "WEAKLINK_WORLD"
 FLOOR = "/floor-"  # in the name of the library below Python, without which there are no templates
 MOST = 12  # templates that are kept
-PATIENCE = 60.0  # seconds for one to answer
+PATIENCE, ENDING = 60.0, 2.0  # seconds for one to answer, and to end
 NUMBER = struct.Struct("i")
 # The variables by which an interpreter is found and begins. A template sees no others.
 BASIC = re.compile(r"(PYTHON|PYENV_|LD_|LC_|MALLOC_|OPENBLAS_).*|PATH|HOME|VIRTUAL_ENV|LANG|TZ")
@@ -81,20 +81,14 @@ class Template:
                 env={**dict(kind.environment), VARIABLE: "template"},
                 start_new_session=True,
             )
-        try:
-            self._send(kind.wall, kind.imports, kind.others)
-            names = marshal.loads(self._exactly(self._number()))
+        with suppress(OSError):  # what is wrong with it shows when the program starts without it
+            size = self._ask(_frame(kind.wall, kind.imports, kind.others))
+            names = marshal.loads(self._exactly(size))
             self.modules = {name.partition(".")[0] for name in (*names, "sitecustomize")}
-        except OSError:  # what is wrong with it shows when the program is started without it
-            pass
-        finally:
-            if self.modules is None:
-                self.close()
 
     def fork(self, *order: object) -> int:
         """The real number of a new process that has a session of its own. Raises OSError."""
-        self._send(*order)
-        pid = self._number()
+        pid = self._ask(_frame(*order))
         self.forks += 1
         return pid
 
@@ -102,8 +96,7 @@ class Template:
         """The code with which a fork has ended."""
         self.forks -= 1
         try:
-            self._line.sendall(NUMBER.pack(-pid))
-            return os.waitstatus_to_exitcode(self._number())
+            return os.waitstatus_to_exitcode(self._ask(NUMBER.pack(-pid)))
         except OSError:  # somebody has killed the template
             return -signal.SIGKILL
 
@@ -113,20 +106,21 @@ class Template:
         return self.modules is not None and self._popen.poll() is not None
 
     def close(self) -> None:
-        """End it."""
+        """End it: by itself if it does so soon, for then its forks' time is counted as ours."""
         self._line.close()
         try:
-            self._popen.wait(None if self.modules else 0)
+            self._popen.wait(ENDING)
         except subprocess.TimeoutExpired:
             os.killpg(self._popen.pid, signal.SIGKILL)
             self._popen.wait()
 
-    def _send(self, *what: Any) -> None:
-        frame = marshal.dumps(what, 2)  # in later versions the bytes tell who else holds a value
-        self._line.sendall(NUMBER.pack(len(frame)) + frame)
-
-    def _number(self) -> int:
-        return int(NUMBER.unpack(self._exactly(NUMBER.size))[0])
+    def _ask(self, question: bytes) -> int:
+        try:
+            self._line.sendall(question)
+            return int(NUMBER.unpack(self._exactly(NUMBER.size))[0])
+        except BaseException:  # also Ctrl-C: the answer would be taken for that of the next
+            self.close()
+            raise
 
     def _exactly(self, size: int) -> bytes:
         data = b""
@@ -135,6 +129,11 @@ class Template:
                 raise ConnectionResetError(0, "its template has ended")
             data += part
         return data
+
+
+def _frame(*what: Any) -> bytes:
+    data = marshal.dumps(what, 2)  # in later versions the bytes tell who else holds a value
+    return NUMBER.pack(len(data)) + data
 
 
 class Fork:
@@ -193,12 +192,16 @@ def fork(
         wall,
         os.getcwd(),  # by which pyenv chooses
     )
+    order = python.how, python.what, python.arguments, {**environment}, folder, os.path.abspath(log)
     with _lock:
         template = _template(kind)
         if template.modules is None or template.modules & _names_in(late):
             return None
-        order = python.how, python.what, python.arguments, dict(environment), folder
-        return Fork(template, template.fork(*order, os.path.abspath(log)))
+        try:
+            return Fork(template, template.fork(*order))
+        except ConnectionError:  # somebody has just killed it
+            template = _template(kind)
+            return Fork(template, template.fork(*order))
 
 
 def _template(kind: Kind) -> Template:

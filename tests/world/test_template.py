@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from pathlib import Path
 
@@ -102,6 +103,14 @@ def test_a_fork_begins_and_fails_as_a_new_process_does(
     monkeypatch.setattr(template, "fork", lambda *_: None)
     assert forked == said(tmp_path, *words, PYTHONPATH="..")
     assert "JSONDecodeError" in forked[0]
+
+
+def test_a_template_that_was_killed_is_made_anew(tmp_path: Path) -> None:
+    program = "print(open('/proc/self/stat').read().split()[3])"  # its real parent
+    [before] = said(tmp_path, "-c", program)
+    assert int(before) != os.getpid()
+    os.kill(int(before), signal.SIGKILL)
+    assert said(tmp_path, "-c", program) != [before]
 
 
 def test_the_last_fork_has_the_memory_of_the_first(tmp_path: Path) -> None:

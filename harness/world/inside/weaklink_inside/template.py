@@ -155,6 +155,7 @@ class Watch:
 
     def _settle(self):
         """What has changed since the last time was done by the module that is being imported."""
+        threads.new_turn(clock.now())  # or many modules would be taken for one loop that spins
         before, self._state = self._state, self._traces()
         name = self._stack[-1] if self._stack else ""
         is_ours = "".join(self._stack).startswith("weaklink.")  # of which each world has one

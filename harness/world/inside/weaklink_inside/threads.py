@@ -185,14 +185,19 @@ def stand(until):
 def turn(until=None):
     """Stand still until the world has something for this process, or until this moment: that of the
     first thread that waits for one, if none is given."""
-    global _taken
     moments = [thread.until for thread in threads if thread.until is not None]
     line.say("wait", min(moments, default=None) if until is None else until)
     now, items = line.hear()
-    clock.move(now)
-    _taken = 0
+    new_turn(now)
     for item in items:
         take(item)
+
+
+def new_turn(now):
+    """Nobody has spun yet, at this moment."""
+    global _taken
+    clock.move(now)
+    _taken = 0
 
 
 def start(function, args, kwargs=None, **_):
