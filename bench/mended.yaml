@@ -54,6 +54,7 @@ listed first:
     wrong: [dramatiq==1.5.0, redis==3.5.3]
     mended: [dramatiq==1.6.0, redis==3.5.3]
     plan: plans/mended/dramatiq.yaml
+    shows: each job that was accepted is done
   - library: arq
     what: with several workers, a cron job runs twice
     source: https://github.com/python-arq/arq/issues/196
@@ -61,6 +62,7 @@ listed first:
     wrong: [arq==0.19.1, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     mended: [arq==0.20, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     plan: plans/mended/arq.yaml
+    shows: no run of the cron job is done twice
   - library: celery-redbeat
     what: a scheduler that failed to get its lock runs anyway, and tasks are sent twice
     source: https://github.com/sibson/redbeat/issues/208
@@ -68,6 +70,7 @@ listed first:
     wrong: [celery-redbeat==2.0.0, celery==5.2.7, redis==4.5.5]
     mended: [celery-redbeat==2.1.0, celery==5.2.7, redis==4.5.5]
     plan: plans/mended/celery-redbeat.yaml
+    shows: no reminder is sent twice
   - library: spinach
     what: the jobs of a worker that was killed are lost
     source: https://github.com/NicolasLM/spinach/compare/v0.0.11...v0.0.12
@@ -75,6 +78,7 @@ listed first:
     wrong: [spinach==0.0.11, redis==3.5.3]
     mended: [spinach==0.0.12, redis==3.5.3]
     plan: plans/mended/spinach.yaml
+    shows: each job that was accepted is done
   - library: taskiq-redis
     what: a worker is killed while it holds a lock, and unfinished jobs are never taken up again
     source: https://github.com/taskiq-python/taskiq-redis/pull/107
@@ -82,6 +86,7 @@ listed first:
     wrong: [taskiq-redis==1.2.1, taskiq==0.12.1, redis==7.1.0]
     mended: [taskiq-redis==1.2.2, taskiq==0.12.1, redis==7.1.0]
     plan: plans/mended/taskiq-redis.yaml
+    shows: each job that was accepted is done
   - library: pgqueuer
     what: a long job is started again while it still runs
     source: https://github.com/janbjorge/pgqueuer/issues/430
@@ -89,6 +94,7 @@ listed first:
     wrong: [pgqueuer==0.23.2, asyncpg==0.30.0]
     mended: [pgqueuer==0.24.0, asyncpg==0.30.0]
     plan: plans/mended/pgqueuer.yaml
+    shows: no job runs twice at the same time
   - library: django-q
     what: with several clusters, a scheduled task runs twice
     source: https://github.com/Koed00/django-q/issues/231
@@ -96,6 +102,7 @@ listed first:
     wrong: [django-q==1.0.2, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     mended: [django-q==1.1.0, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     plan: plans/mended/django-q.yaml
+    shows: no schedule becomes two tasks
   - library: procrastinate
     what: after an error of the database, a worker starts no more periodic jobs
     source: https://github.com/procrastinate-org/procrastinate/pull/1463
@@ -103,6 +110,7 @@ listed first:
     wrong: [procrastinate==3.5.3, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
     mended: [procrastinate==3.6.0, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
     plan: plans/mended/procrastinate-3.yaml
+    shows: periodic jobs go on
   - library: chancy
     what: a job that waits for its next try is deleted
     source: https://github.com/TkTech/chancy/blob/main/CHANGELOG.md#0260
@@ -110,6 +118,7 @@ listed first:
     wrong: [chancy==0.25.1, "psycopg[binary]==3.3.6"]
     mended: [chancy==0.26.0, "psycopg[binary]==3.3.6"]
     plan: plans/mended/chancy.yaml
+    shows: each job that was accepted is done
   - library: dbos
     what: a workflow that loses its connection to PostgreSQL never finishes
     source: https://github.com/dbos-inc/dbos-transact-py/compare/1.1.0...1.2.0
@@ -119,3 +128,4 @@ listed first:
     mended: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
       opentelemetry-sdk==1.33.1]
     plan: plans/mended/dbos.yaml
+    shows: each workflow that was started succeeds
