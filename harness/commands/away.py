@@ -6,9 +6,11 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from shutil import rmtree
+from tempfile import gettempdir
 from threading import Thread
 from typing import Any
 
@@ -19,17 +21,20 @@ from weaklink.harness.live.hosts import unshare
 from weaklink.harness.store import point
 
 Files = dict[str, bytes | str]  # by their way from the user's folder; of a link, where it leads
+STARTED = os.getcwd()
 IDLE = 300.0  # seconds after which a process that nobody gives work ends
 
 
 class Errand(Struct, frozen=True):
-    """`do(piece)`, the user's folder and program there, and the files that it needs of them."""
+    """`do(piece)`, the user's folder and program there, and the files that it needs of them. One
+    that may start programs needs all of the project, but for its `own` folders."""
 
     do: Callable[[Any], Any]
     piece: Any
     here: str
     program: str
     files: Files
+    own: set[str] | None = None
 
 
 def main() -> None:
@@ -48,17 +53,31 @@ def _end_with_worker() -> None:
 def done(errand: Errand) -> tuple[Any, Files]:
     """What comes of it, and the files that it made. Nothing is left here."""
     sys.argv[0] = errand.program  # which commands that are said begin with
-    with TemporaryDirectory(prefix="weaklink-") as root:
-        folder = Path(root + errand.here)
+    root = Path(gettempdir(), f"weaklink-{os.getpid()}")  # the same each time, as templates need it
+    folder = Path(f"{root}{errand.here}")
+    try:
         folder.mkdir(parents=True)
         os.chdir(folder)
-        try:
-            write(errand.files)
-            answer = errand.do(errand.piece)
-            made = read(Path(root))
-            return answer, {name: made[name] for name in made.keys() - errand.files.keys()}
-        finally:
-            os.chdir("/")
+        given = {**_project(errand), **errand.files}
+        write(given)
+        answer = errand.do(errand.piece)
+        made = read(root)
+        return answer, {name: made[name] for name in made.keys() - given.keys()}
+    finally:
+        os.chdir(STARTED)
+        rmtree(root, ignore_errors=True)
+
+
+def _project(errand: Errand) -> Files:
+    """Links to what this machine has of the user's project, where programs are found: at the same
+    path, or else where the worker was started."""
+    if errand.own is None:
+        return {}
+    project = Path(errand.here if os.path.isdir(errand.here) else STARTED)
+    own = {name.split("/")[0] for name in (*errand.own, *errand.files)}
+    with suppress(PermissionError):
+        return {path.name: str(path) for path in project.iterdir() if path.name not in own}
+    return {}
 
 
 def read(folder: Path) -> Files:

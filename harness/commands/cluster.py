@@ -40,6 +40,7 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live.hosts import upload
 from weaklink.harness.live.hosts.unpack import cache, unpack
 from weaklink.harness.outcome import RunResult
+from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
 from weaklink.harness.store import ask_inside, new_folder
 
 T = TypeVar("T")
@@ -145,19 +146,27 @@ def unlike(here: Mapping[str, str | None], there: Mapping[str, str | None]) -> l
 def _packed(do: Callable[[Any], Any], piece: Any) -> bytes:
     folder = getattr(piece, "folder", None)
     out = BytesIO()
-    _Pickler(out).dump(
-        Errand(do, piece, os.getcwd(), load.program(), read(folder) if folder else {})
-    )
+    errand = Errand(do, piece, os.getcwd(), load.program(), read(folder) if folder else {})
+    first = _Pickler(BytesIO())
+    first.dump(errand)
+    _Pickler(out).dump(replace(errand, own=first.folders) if folder or first.programs else errand)
     return out.getvalue()
 
 
 class _Pickler(pickle.Pickler):
     """Writes folders as they are seen from the user's, which is elsewhere on a worker; of a plan's
-    file only the name is needed there."""
+    file only the name is needed there. It notes these `folders`, and plans of `programs`."""
+
+    def __init__(self, out: BytesIO) -> None:
+        super().__init__(out)
+        self.folders: set[str] = set()
+        self.programs = False
 
     def reducer_override(self, value: Any) -> Any:
         """How a value is written, if not as always."""
+        self.programs |= isinstance(value, Plan) and value.system.name in (PROGRAM, SERVICES)
         if isinstance(value, Path) and not value.is_file():
+            self.folders.add(os.path.relpath(value))
             return Path, (os.path.relpath(value),)
         return NotImplemented
 

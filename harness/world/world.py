@@ -88,7 +88,7 @@ class World:
         self._modes: list[Any] = []  # of the terminal, before somebody debugged in it
         self._trace = hashlib.sha256()
         _sweep()
-        self.folder = tempfile.mkdtemp(prefix=PREFIX)
+        self.folder = tempfile.mkdtemp(prefix=PREFIX, dir=_temporary())
         self._lock = os.open(self.folder, os.O_RDONLY)
         fcntl.flock(self._lock, fcntl.LOCK_EX)
         self._door = socket.socket(socket.AF_UNIX)
@@ -421,10 +421,15 @@ class World:
         raise KeyboardInterrupt
 
 
+def _temporary() -> str:
+    """Where worlds have their folders. The path of a socket has to be short."""
+    return tempfile.gettempdir() if len(tempfile.gettempdir()) <= 30 else "/tmp"
+
+
 def _sweep() -> None:
     """Take away the folders of this user's worlds that were killed. One that lives has locked its
     own since before it had a door."""
-    for folder in Path(tempfile.gettempdir()).glob(f"{PREFIX}*"):
+    for folder in Path(_temporary()).glob(f"{PREFIX}*"):
         with suppress(OSError), ExitStack() as stack:
             lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             stack.callback(os.close, lock)

@@ -233,3 +233,12 @@ def test_a_worker_needs_what_is_here() -> None:
     wrong = ["python 3.11 (it has 3.12)", "numpy 2.1 (it has 1.26)", "rich 14.0 (it has none)"]
     assert cluster.unlike(here, there) == wrong
     assert cluster.unlike(here, here) == []
+
+
+@pytest.mark.real
+def test_a_worker_simulates_a_program_of_the_project(dask: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "docs").symlink_to(Path(__file__).parents[2] / "docs")
+    short = ["--driver", "sim", "--set", "nemesis=[]", "--time-limit", "1s", "--set", "rate=100"]
+    words = ["docs/examples/kvd.yaml", *short, "--test-count", "2", "--cluster", dask.address]
+    assert main(["run", *words]) == 0
+    assert "serving" in (tmp_path / "results/kvd/latest/n1/node.log").read_text()
