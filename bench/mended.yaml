@@ -14,6 +14,7 @@ known beforehand:
     wrong: [procrastinate==0.2.1, psycopg2-binary==2.9.9, setuptools<70]
     mended: [procrastinate==0.3.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/mended/procrastinate.yaml
+    shows: never run at once
   - library: procrastinate
     what: jobs with one lock run out of order
     source: https://github.com/procrastinate-org/procrastinate/issues/212
@@ -21,6 +22,7 @@ known beforehand:
     wrong: [procrastinate==0.10.0, psycopg2-binary==2.9.9, setuptools<70]
     mended: [procrastinate==0.11.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/mended/procrastinate.yaml
+    shows: run in order
   - library: saq
     what: a worker hangs once its connection to PostgreSQL broke
     source: https://github.com/tobymao/saq/pull/163
@@ -28,6 +30,7 @@ known beforehand:
     wrong: [saq==0.16.3, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     mended: [saq==0.16.4, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     plan: plans/mended/saq.yaml
+    shows: no job is left waiting
   - library: rq
     what: a client that is killed between two commands leaves a job that nobody does
     source: https://github.com/rq/rq/pull/761
@@ -35,6 +38,7 @@ known beforehand:
     wrong: [rq==0.7.0, redis==2.10.6, click<8]
     mended: [rq==0.8.0, redis==2.10.6, click<8]
     plan: plans/mended/rq.yaml
+    shows: no job is still queued
     # Since Python 3.7, `async` can no longer be the name of an argument.
     prepare: sed -i 's/\basync\b/is_async/g' lib/*/site-packages/rq/queue.py
   - library: kombu
@@ -44,6 +48,7 @@ known beforehand:
     wrong: [kombu==5.3.7, celery==5.4.0, redis==5.0.4]
     mended: [kombu==5.4.0, celery==5.4.0, redis==5.0.4]
     plan: plans/mended/kombu.yaml
+    shows: no job is left waiting
 
 # This list was committed before any of these versions had run in Weaklink. It does not change.
 listed first:

@@ -59,6 +59,7 @@ promises:
           select a.id, b.id from done a join done b using (lock)
           where a.id < b.id and a.began < b.ended and b.began < a.ended
         finds: nothing
+        every: 5s
   - jobs with one lock run in order:
       always:
         sql: >-
@@ -67,4 +68,5 @@ promises:
           select a.id, b.id from done a join done b using (lock)
           where a.id < b.id and b.ended <= a.began
         finds: nothing
+        every: 5s
 time_limit: 10s

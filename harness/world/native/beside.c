@@ -250,7 +250,10 @@ int setitimer(__itimer_which_t which, const struct itimerval *restrict new,
  * others go on. Here that can happen at each step of the work on a request. A step is a copy that the
  * program itself makes into its own memory, of which there are hundreds in a statement. Copies of
  * libraries do not count: how many there are may depend on the processor. Nor do those into shared
- * memory: others may wait for their end without ever sleeping. */
+ * memory: others may wait for their end without ever sleeping. But after one of these the server has
+ * changed something that others see, such as a row or its lock. So the next step counts for more. */
+
+enum { AFTER_A_CHANGE = 100 };
 
 ssize_t recv(int fd, void *into, size_t size, int flags) {
     ssize_t got = syscall(SYS_recvfrom, fd, into, size, flags, NULL, NULL);
@@ -273,10 +276,20 @@ static void hold(void) {
     errno = error;
 }
 
+static void step(const void *to) {
+    static int64_t counts = 1;
+    if (!is_own(to)) {
+        if (to < __builtin_frame_address(0)) counts = AFTER_A_CHANGE; /* it is not the stack */
+        return;
+    }
+    page->steps = page->steps > counts ? page->steps - counts : 0;
+    counts = 1;
+    if (!page->steps) hold();
+}
+
 void *memcpy(void *to, const void *from, size_t size) {
     static void *(*volatile move)(void *, const void *, size_t) = memmove; /* or it is made memcpy */
-    if (is_at_work && page->steps && is_own(to) && is_own(__builtin_return_address(0)))
-        if (!--page->steps) hold();
+    if (is_at_work && page->steps && is_own(__builtin_return_address(0))) step(to);
     return move(to, from, size);
 }
 
