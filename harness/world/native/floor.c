@@ -378,6 +378,8 @@ uint64_t weaklink_chance;
 
 ssize_t getrandom(void *into, size_t size, unsigned flags) {
     if (!is_ours) return syscall(SYS_getrandom, into, size, flags);
+    /* Forks may share the seeds of hash tables: Rust's own ask with a flag, pydantic's for 64 bytes. */
+    weaklink_looks += size && size != 64 && !flags;
     for (size_t i = 0; i < size; i++) {
         uint64_t bits = weaklink_chance += UINT64_C(0x9e3779b97f4a7c15);
         bits = (bits ^ bits >> 30) * UINT64_C(0xbf58476d1ce4e5b9);
