@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from pathlib import Path
 
@@ -16,6 +17,9 @@ pytestmark = pytest.mark.needs("clocks of databases")  # a compiler
 PARTICULAR = {  # modules, and what each notes when it is imported
     "by_chance": "import random; it = random.random()",
     "by_uuid": "import uuid; it = uuid.uuid4()",
+    "by_device": "with open('/dev/urandom', 'rb') as file: it = file.read(8)",
+    "by_chance_in_c": "import ctypes; b = ctypes.create_string_buffer(8)\n"
+    "ctypes.CDLL(None).getrandom(b, 8, 0); it = b.raw",
     "by_host": "import socket; it = socket.gethostname()",
     "by_platform": "import platform; it = platform.node()",
     "by_uname": "import os; it = os.uname().nodename",
@@ -102,6 +106,14 @@ def test_a_fork_begins_and_fails_as_a_new_process_does(
     monkeypatch.setattr(template, "fork", lambda *_: None)
     assert forked == said(tmp_path, *words, PYTHONPATH="..")
     assert "JSONDecodeError" in forked[0]
+
+
+def test_a_template_that_was_killed_is_made_anew(tmp_path: Path) -> None:
+    program = "print(open('/proc/self/stat').read().split()[3])"  # its real parent
+    [before] = said(tmp_path, "-c", program)
+    assert int(before) != os.getpid()
+    os.kill(int(before), signal.SIGKILL)
+    assert said(tmp_path, "-c", program) != [before]
 
 
 def test_the_last_fork_has_the_memory_of_the_first(tmp_path: Path) -> None:
