@@ -84,6 +84,7 @@ class World:
         self.is_over = False
         self._numbers = self._events = 0
         self._queue: list[tuple[Nanos, int, Callable[..., None], tuple[Any, ...]]] = []
+        self._suspects: dict[str, dict[str, str]] = {}  # by program, see modules.SUSPECT
         self._coming: list[Process] = []
         self._modes: list[Any] = []  # of the terminal, before somebody debugged in it
         self._trace = hashlib.sha256()
@@ -104,6 +105,7 @@ class World:
             "note": self._note,
             "outside": self._outside,
             "started": self._started,
+            "suspect": self._suspect,
             "quit": self._quit,
             "terminal": self._terminal,
             "sync": self._sync,
@@ -351,10 +353,13 @@ class World:
         if program:
             what = f"{process.name} has started {program}, which opened a socket"
             raise WorldError(f"{what}: {ONLY_PYTHON}")
-        where = process.place()
+        where, known = process.place(), self._suspects.get(process.name, {})
+        named = [name for name in known if f"/{name}/" in where] or [*known]
+        instead = " or ".join(filter(None, map(known.get, named))) or "a library in pure Python"
+        whose = f" of {' or '.join(named)}" if named else ""
         raise WorldError(
-            f"{process.name} opened a socket in C code{f' in {where}' if where else ''}, which "
-            "cannot be simulated. Use a library in pure Python, or run it live (--driver live)"
+            f"{process.name} used a socket in C code{whose}{f' in {where}' if where else ''}, "
+            f"which cannot be simulated. Use {instead}, or run it live (--driver live)"
         )
 
     # What processes ask for
@@ -374,6 +379,9 @@ class World:
 
     def _note(self, process: Process, sentence: str) -> None:
         self.notes[f"{process.name}: {sentence}"] = None
+
+    def _suspect(self, process: Process, library: str, instead: str) -> None:
+        self._suspects.setdefault(process.name, {})[library] = instead
 
     def _started(self, process: Process, child: int, pid: int) -> None:
         self.processes[child].follow(pid)

@@ -30,7 +30,7 @@ def python(folder: Path, program: str) -> tuple[str, list[str]]:
 
 def test_a_library_with_sockets_in_c_ends_the_run_and_is_named(tmp_path: Path) -> None:
     program = "import ctypes\ndef of_a_library():\n    ctypes.CDLL(None).socket(2, 2, 0)\n"
-    with pytest.raises(WorldError, match=r"n1 opened a socket in C code in of_a_library \(.*live"):
+    with pytest.raises(WorldError, match=r"n1 used a socket in C code in of_a_library \(.*live"):
         python(tmp_path, f"{program}of_a_library()")
 
 
@@ -120,3 +120,21 @@ def test_a_shell_that_is_killed_with_its_python_does_nothing_more() -> None:
         for program in programs:
             program.kill()
     assert {(program.code, program.output) for program in programs} == {(-9, "")}
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        "c.socket(2, 2, 0)",
+        "os.fork() and os.wait() or c.socket(2, 2, 0)",
+        "c.epoll_ctl(c.epoll_create(1), 1, c.socket(2, 1, 0), None)",
+    ],
+)
+def test_a_library_that_is_known_for_it_may_be_imported_and_is_named_once_it_is_used(
+    use: str, tmp_path: Path
+) -> None:
+    (tmp_path / "grpc.py").write_text(f"import ctypes, os\nc = ctypes.CDLL(None)\ndef use(): {use}")
+    imports = f"import sys; sys.path.append({str(tmp_path)!r}); import grpc"
+    assert python(tmp_path, imports) == ("", [])
+    with pytest.raises(WorldError, match=r"n1 used a socket in C code of grpc .*Use grpclib, or"):
+        python(tmp_path, f"{imports}; grpc.use()")

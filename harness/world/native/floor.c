@@ -15,11 +15,13 @@
 #include <poll.h>
 #include <pthread.h>
 #include <semaphore.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -398,7 +400,13 @@ static int is_carried(int fd) {
     return weaklink_call && fd >= 0 && fd < (int)sizeof carried && carried[fd];
 }
 
+/* What cannot be done with them ends the process, as a socket of the real machine does. */
+static void refuse_if(int is_so) {
+    if (is_so) raise(SIGSYS);
+}
+
 static long carry(int what, int fd, const void *data, long size, long more) {
+    refuse_if(!is_ours);
     long answer = hand_on(what, fd, data, size, more);
     if (answer >= 0) return answer;
     errno = -answer;
@@ -463,7 +471,29 @@ int close(int fd) {
     return carry(CLOSE, fd, NULL, 0, 0);
 }
 
+int bind(int fd, const struct sockaddr *to, socklen_t size) {
+    refuse_if(is_carried(fd));
+    return syscall(SYS_bind, fd, to, size);
+}
+
+ssize_t sendmsg(int fd, const struct msghdr *message, int flags) {
+    refuse_if(is_carried(fd));
+    return syscall(SYS_sendmsg, fd, message, flags);
+}
+
+int epoll_ctl(int epoll, int what, int fd, struct epoll_event *event) {
+    refuse_if(is_carried(fd));
+    return syscall(SYS_epoll_ctl, epoll, what, fd, event);
+}
+
+int epoll_wait(int epoll, struct epoll_event *events, int most, int ms) {
+    refuse_if(is_ours && weaklink_call && ms); /* for ever, since time stands still */
+    return syscall(SYS_epoll_pwait, epoll, events, most, ms, NULL, 0);
+}
+
 int setsockopt(int fd, int level, int name, const void *from, socklen_t size) {
+    int is_server = level == SOL_SOCKET && (name == SO_REUSEADDR || name == SO_REUSEPORT);
+    refuse_if(is_carried(fd) && is_server);
     return is_carried(fd) ? 0 : syscall(SYS_setsockopt, fd, level, name, from, size);
 }
 

@@ -1,17 +1,18 @@
-"""Modules that a program imports later: some are changed then, some hidden, and some have sockets
-of their own in C, which nobody can simulate: they say so."""
+"""Modules that a program imports later: some are changed then, some hidden, and some are known
+for sockets of their own in C, which nobody can simulate: the world names them if one is opened."""
 
 import importlib._bootstrap_external as _loading
 import importlib.util
 import os
 import posix
 import sys
+from importlib import machinery
 
-from weaklink_inside import sockets, threads, tls
+from weaklink_inside import line, sockets, threads, tls
 
 _OURS = os.path.abspath(__file__).rpartition("/harness/")[0]  # the folder of weaklink
 HIDDEN = {"uvloop", "_billiard"}  # as if they were not installed: who uses them can do without
-REFUSED = {  # and what can be used instead
+SUSPECT = {  # and what can be used instead
     "grpc": "grpclib",
     "MySQLdb": "PyMySQL",
     "pycurl": "httpx or requests",
@@ -54,10 +55,8 @@ class Finder:
         if name in HIDDEN:
             what = f"No module named {name!r} (it is hidden in a simulated world)"
             raise ModuleNotFoundError(what, name=name)
-        if name in REFUSED:
-            instead = f". Use {REFUSED[name]} instead" if REFUSED[name] else ""
-            what = f"{name} has sockets of its own, in C, and cannot be simulated{instead}"
-            raise ImportError(what, name=name)
+        if name in SUSPECT and machinery.PathFinder.find_spec(name):
+            line.ask("suspect", name, SUSPECT[name])
         if name not in CHANGED:
             return None
         change = CHANGED.pop(name)

@@ -227,7 +227,10 @@ def waitpid(pid, options):
         return 0, 0
     number = found()[0]
     _ended.remove(number)
-    return number, _waitpid(_children.pop(number), 0)[1]
+    status = _waitpid(_children.pop(number), 0)[1]
+    if os.WTERMSIG(status) == signal.SIGSYS:
+        line.outbox.append(("outside",))
+    return number, status
 
 
 def _wait4(pid, options):
