@@ -157,7 +157,7 @@ def test_reader_of_the_docs_comes_from_a_service_to_a_replayed_failure(
 
     if (installed := done(install)).returncode:
         pytest.skip(f"PyPI does not give what the service needs: {installed.stderr[-300:]}")
-    assert "gets its receipt invalid, NOT as the plan expects" in done(run).stdout
+    assert "is broken, NOT as the plan expects" in done(run).stdout
     shown = typed(debug.split(), "(api1) ", ["p order", "c"], tmp_path, code=1)
     assert "send_receipt (app.py:18)" in shown and "Order(id=" in shown
     assert "the same history, byte for byte" in shown
