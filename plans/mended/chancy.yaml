@@ -29,10 +29,11 @@ system:
                   if sys.argv[1] == "migrate":
                       await app.migrate()
                       return await app.declare(
-                          Queue("notes", executor=Chancy.Executor.Async, concurrency=10))
+                          Queue("default", executor=Chancy.Executor.Async, concurrency=10))
                   async with Worker(app, heartbeat_poll_interval=5, heartbeat_timeout=20) as worker:
                       await worker.wait_for_shutdown()
-          asyncio.run(main())
+          if __name__ == "__main__":
+              asyncio.run(main())
     worker: {<<: *app, command: [python3, app.py, work], once: false, depends_on: schema,
       restart: always, nodes: 2}
 workload:
@@ -40,7 +41,7 @@ workload:
     job:
       sql: >-
         insert into chancy_jobs (id, queue, func, kwargs, max_attempts, meta)
-        values (gen_random_uuid(), 'notes', '__main__.note', '{"id": "{unique}"}', 100,
+        values (gen_random_uuid(), 'default', '__main__.note', '{"id": "{unique}"}', 100,
         '{"retry_settings": {"backoff_limit": 5}}')
 promises:
   - each job that was accepted is done:
