@@ -37,7 +37,7 @@ class Apart:
         why = {Path(path): text for path, _, text in (line.partition("\0") for line in said)}
         if Path("/") not in why:
             (own / "ns").symlink_to(f"/proc/{self._holder.pid}/ns")
-        self.lacks = ""
+        self.lacks, self.has_compiled = "", False  # modules of installed packages
         for needed in (Path.cwd(), Path(tempfile.gettempdir()).resolve()):
             reasons = [text for path, text in why.items() if needed.is_relative_to(path)]
             if reasons or not any(map(needed.is_relative_to, self._covered)):
@@ -57,6 +57,7 @@ class Apart:
         for path, file in self._changes():
             is_compiled = path.parent.name == "__pycache__"
             names += [] if is_compiled else [str(path)]
+            self.has_compiled |= is_compiled and "-packages/" in str(path)
             to = path if is_compiled else into / path.relative_to("/")
             with suppress(OSError):
                 if file.is_file() and not file.is_symlink():

@@ -7,6 +7,7 @@ the machine's own, and what is durable of them is remembered here."""
 from __future__ import annotations
 
 import os
+import resource
 import shutil
 import stat
 from pathlib import Path
@@ -18,6 +19,8 @@ class Disk:
     """What is durable of a folder of files, of which nothing is at first."""
 
     def __init__(self, folder: Path) -> None:
+        most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]  # PostgreSQL has thousands of files
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         self._folder = str(folder.resolve())
         self._folders: list[str] = []
         self._names: dict[str, int | str] = {}  # of files: their inodes; of links: where they lead

@@ -39,6 +39,10 @@ SENDS, CHANGES = "doom sends", "doom"
 DOOMS = ("", SENDS, CHANGES, CHANGES)
 POINTS = 8  # of that kind, at one of which it is
 OF_THE_WORLD = ("latency", "jitter", "fsync", "date", "depth", "choices")  # of the options
+COMPILED = (
+    "Python had to compile installed packages first, so a replay of this run may differ. "
+    "`python -m compileall .venv` compiles them all"
+)
 ELSEWHERE = "elsewhere"  # in a run's folder: what was written to the machine's own folders
 NAMED = 5  # of the files that were written outside {data}
 OURS = {"data", "data.old", "backup", "node.log", "clock", "disk"}  # in the folder of a node
@@ -83,6 +87,8 @@ class WorldDriver:
         if run.to_debug:
             node, at = run.to_debug
             notes.append(f"{node} was not stopped: at {show(at)} it was down, or the run was over")
+        if apart.has_compiled:
+            notes.append(COMPILED)
         if written:
             more = f" and {len(written) - NAMED} more" * (len(written) > NAMED)
             what = "written outside {data}, where no fault reaches it, and gone in the next run"

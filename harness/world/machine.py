@@ -155,7 +155,7 @@ class Process:
     @property
     def has_ended(self) -> bool:
         """Whether what was started for it has ended."""
-        return self._started < 0 or bool(select.select([self._started], [], [], 0)[0])
+        return self._started < 0 or _ends(self._started, 0)
 
     def tail(self) -> str:
         """The last lines of its log."""
@@ -197,7 +197,7 @@ class Process:
                 return self.hear()
             what = f"{self.name} has thought for {PATIENCE:g} s without waiting for anything"
             signal.pidfd_send_signal(self._handle, signal.SIGSYS)  # it says where it is, and ends
-            select.select([self._handle], [], [], ENDING)
+            _ends(self._handle, ENDING)
             raise WorldError(f"{what}, in {self.place() or 'C code'}") from None
         except ConnectionResetError:
             raise EOFError from None
@@ -215,10 +215,10 @@ class Process:
     def leave(self, *, ends: bool = False) -> None:
         """Who came in is killed, unless it `ends` by itself."""
         if self._handle >= 0:
-            if not ends or not select.select([self._handle], [], [], ENDING)[0]:
+            if not ends or not _ends(self._handle, ENDING):
                 with suppress(ProcessLookupError):
                     signal.pidfd_send_signal(self._handle, signal.SIGKILL)
-                select.select([self._handle], [], [])
+                _ends(self._handle, None)
             os.close(self._handle)
             self._handle = -1
         if self._line is not None:  # not before: it would take that for the end of the world
@@ -238,3 +238,10 @@ class Process:
         self.leave()
         if self.popen is not None:
             self.code = self.popen.wait()
+
+
+def _ends(pidfd: int, within: float | None) -> bool:
+    """Whether a process ends within so many seconds. Disks hold too many files for `select`."""
+    poll = select.poll()
+    poll.register(pidfd, select.POLLIN)
+    return bool(poll.poll(None if within is None else within * 1000))

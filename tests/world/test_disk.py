@@ -5,12 +5,14 @@ from __future__ import annotations
 import shutil
 import sqlite3
 import sys
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+import weaklink
 from tests.seeds import Seeds
 from weaklink.harness.build import load_plan
 from weaklink.harness.explore import drawn
@@ -174,3 +176,13 @@ def test_store_passes_drawn_runs_with_power_cuts(seeds: Seeds) -> None:
     for seed in seeds(1):
         came = run_plan(drawn([plan], seed), results=None, started=datetime.now(UTC))
         assert came.exit in (EXIT_OK, EXIT_UNKNOWN), came.failure
+
+
+def test_a_disk_with_thousands_of_files_does_not_hinder_the_world(tmp_path: Path) -> None:
+    for number in range(1100):
+        (tmp_path / str(number)).touch()
+    with closing(Disk(tmp_path)) as disk, weaklink.world() as world:
+        disk.sync()
+        program = world.start([sys.executable, "-c", ""], host="a")
+        world.run(until=program)
+    assert program.code == 0

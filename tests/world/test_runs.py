@@ -158,6 +158,15 @@ open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"
     assert any(note.endswith(f"gone in the next run: {named}") for note in came.notes)
 
 
+def test_a_package_is_compiled_once_and_the_run_says_so(tmp_path: Path) -> None:
+    Path("site-packages").mkdir()
+    Path("site-packages/library.py").touch()
+    imports = f"sys.path.append({str(tmp_path / 'site-packages')!r}); import library"
+    came = run(store(imports, time_limit="100ms"))
+    assert list(Path("site-packages").glob("__pycache__/library.*.pyc"))
+    assert any("had to compile" in note or "stays after the run" in note for note in came.notes)
+
+
 def test_a_secret_is_given_again_and_in_no_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TOKEN", "s3cret")
     monkeypatch.setenv("UNNAMED", "1")
