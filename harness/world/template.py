@@ -69,6 +69,7 @@ class Template:
     def __init__(self, kind: Kind) -> None:
         self.forks = 0  # that are not waited for yet
         self.modules: set[str] | None = None
+        self.has_compiled = False
         self._line, theirs = socket.socketpair()
         self._line.settimeout(PATIENCE)
         command = [*kind.interpreter, str(INSIDE / "weaklink_inside/template.py")]
@@ -83,7 +84,7 @@ class Template:
             )
         with suppress(OSError):  # what is wrong with it shows when the program starts without it
             size = self._ask(_frame(kind.wall, kind.imports, kind.others))
-            names = marshal.loads(self._exactly(size))
+            names, self.has_compiled = marshal.loads(self._exactly(size))
             self.modules = {name.partition(".")[0] for name in (*names, "sitecustomize")}
 
     def fork(self, *order: object) -> int:
@@ -209,7 +210,9 @@ def _template(kind: Kind) -> Template:
     if template is not None and template.is_lost:
         template.close()
         template = None
-    template = template or Template(kind)
+    if template is None and (template := Template(kind)).has_compiled:
+        template.close()  # its memory is not as that of all later ones, and sets have their order
+        template = Template(kind)
     for old in [kind for kind, it in _templates.items() if not it.forks][: 1 - MOST]:
         _templates.pop(old).close()
     _templates[kind] = template

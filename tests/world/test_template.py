@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import os
 import signal
 import sys
@@ -63,6 +64,7 @@ def installed(folder: Path, **modules: str) -> str:
 
 def test_a_library_is_imported_once_for_all_nodes_and_runs(tmp_path: Path) -> None:
     site = installed(tmp_path, library=COUNTS.format(str(tmp_path / "count")))
+    compileall.compile_dir(site, quiet=1)
     (tmp_path / "own.py").write_text("import library\nprint('own')")
     (tmp_path / "main.py").write_text("import own\nprint('main')")
     for _ in range(2):
@@ -116,7 +118,11 @@ def test_a_template_that_was_killed_is_made_anew(tmp_path: Path) -> None:
     assert said(tmp_path, "-c", program) != [before]
 
 
-def test_the_last_fork_has_the_memory_of_the_first(tmp_path: Path) -> None:
-    program = "import json; print(id([]), id(object()), id('x' * 1000))"
-    template.close()
-    assert len({said(tmp_path, "-c", program)[0] for _ in range(4)}) == 1
+def test_all_forks_have_the_same_memory(tmp_path: Path) -> None:
+    site = installed(tmp_path, library="class Some: pass\n" * 100)  # and not compiled yet
+    program = "import library; print(id([]), id(object()), id('x' * 1000))"
+    seen = set()
+    for _ in range(2):
+        template.close()
+        seen |= {said(tmp_path, "-c", program, PYTHONPATH=site)[0] for _ in range(3)}
+    assert len(seen) == 1

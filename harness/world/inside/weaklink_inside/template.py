@@ -53,6 +53,7 @@ class Watch:
 
     def __init__(self, variables):
         self.particular, self.needs = set(), {}
+        self.has_compiled = False
         self._variables = variables
         self._stack, self._undo = [], []
         self._looks = ctypes.c_int64.in_dll(clock.floor, "weaklink_looks")
@@ -99,6 +100,7 @@ class Watch:
         for name in ("__getitem__", "__iter__", "__len__", "__contains__"):
             self._watch(Arguments, name)
         self._watch(Nobody, "__missing__")
+        self._watch(machinery.SourceFileLoader, "set_data", self._compiled)
         self._replace(line, "say", _stop)
         self._replace(builtins, "__import__", self._importing(builtins.__import__))
         self._replace(_bootstrap, "_load_unlocked", self._loading(_bootstrap._load_unlocked))
@@ -107,6 +109,9 @@ class Watch:
             self._names
         )
         self._state = self._traces()
+
+    def _compiled(self, *_, **__):
+        self.has_compiled = True
 
     def _replace(self, owner, name, new):
         self._undo.append((owner, name, getattr(owner, name)))
@@ -209,14 +214,15 @@ def _before_main(name):
 
 def _import(statements, variables):
     """Import as much of it as can be. A child tries. If all was well, it goes on as the template.
-    Else it says what is worth trying next. Returns the names of the modules."""
+    Else it says what is worth trying next. Returns the names of the modules, and whether it had
+    to compile some."""
     for _ in range(ROUNDS):
         ours, theirs = files._pipe()
         if not (child := clock.floor.fork()):
             watch = Watch(variables)
             if watch.run(statements):
                 line._close(ours), line._close(theirs)
-                return list(watch.needs)
+                return list(watch.needs), watch.has_compiled
             line._write(theirs, "\n".join(watch.others()).encode() + b"\n")
             line._exit(0)
         line._close(theirs)
@@ -226,7 +232,7 @@ def _import(statements, variables):
         if not said:
             line._exit(0)
         statements = [f"__import__({name!r})" for name in said.split()]
-    return []
+    return [], False
 
 
 def _serve():
