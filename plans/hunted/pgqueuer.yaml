@@ -1,7 +1,8 @@
-title: PgQueuer does each job that was committed
+title: PgQueuer does each job that was committed, or holds it as failed
 description: >
   Jobs of a worker that died are taken again once their heartbeat is old. A job that fails asks to
-  be tried again. The timeouts only make it quick.
+  be tried again. If that cannot be written down it has failed, as its documentation says, and is
+  held. The timeouts only make it quick.
 system:
   services:
     db: {postgres: {setup: "create table charged (id int)"}}
@@ -21,7 +22,7 @@ system:
               async with asyncpg.create_pool(os.environ["DATABASE_URL"], min_size=2) as pool:
                   pgq = PgQueuer.from_asyncpg_pool(pool)
 
-                  @pgq.entrypoint("charge", concurrency_limit=4)
+                  @pgq.entrypoint("charge", concurrency_limit=4, on_failure="hold")
                   async def charge(job):
                       await asyncio.sleep(0.2)
                       try:
@@ -42,8 +43,13 @@ workload:
         insert into pgqueuer (priority, status, entrypoint, payload)
         values (0, 'queued', 'charge', convert_to('{id=unique}', 'utf8'))
 promises:
-  - each order is charged:
-      in the end: {sql: select id from charged, finds: "{order.id}", times: at least once, within: 60s}
+  - each order is charged or held:
+      in the end:
+        sql: >-
+          select id from charged union
+          select convert_from(payload, 'utf8')::int from pgqueuer where status = 'failed'
+        finds: "{order.id}"
+        within: 60s
 nemesis: {fault: kill, targets: [db, worker.one], interval: 2s}
 driver: sim
 time_limit: 10s

@@ -12,18 +12,24 @@ system:
       files:
         shop.py: |
           import asyncio, os, sys
-          from streaq import Worker
+          from streaq import StreaqRetry, Worker
 
           worker = Worker(redis_url=os.environ["REDIS_URL"], idle_timeout=5)
+
+          async def note(what, id):
+              try:
+                  await worker.redis.sadd(what, [id])
+              except Exception as error:
+                  raise StreaqRetry("no Redis", delay=1) from error
 
           @worker.task(max_tries=None)
           async def charge(id):
               await asyncio.sleep(0.2)
-              await worker.redis.sadd("charged", [id])
+              await note("charged", id)
 
           @worker.task(max_tries=None)
           async def ship(id):
-              await worker.redis.sadd("shipped", [id])
+              await note("shipped", id)
 
           async def order(request):
               id = await request.json()
