@@ -56,10 +56,20 @@ class Questions:
         """Ask for what has to hold in the end, until it does or its time is over. Then ask once
         more for what always has to hold: work is often done twice while a system catches up."""
         late = [promise for promise in self._promises if promise.when == IN_THE_END]
-        await asyncio.gather(*map(self._until_it_holds, late))
-        for promise in self._promises:
-            if promise.when == ALWAYS:
-                self._observed(await self._asked(promise))
+        ticking = asyncio.create_task(self._keep_the_clock_going())
+        try:
+            await asyncio.gather(*map(self._until_it_holds, late))
+            for promise in self._promises:
+                if promise.when == ALWAYS:
+                    self._observed(await self._asked(promise))
+        finally:
+            ticking.cancel()
+
+    async def _keep_the_clock_going(self) -> None:
+        """A run's clock stops unless it is read often, and now no client reads it."""
+        while True:
+            self._clock.now()
+            await asyncio.sleep(AGAIN)
 
     async def _until_it_holds(self, promise: Promise) -> None:
         begun = self._clock.now()
@@ -75,10 +85,7 @@ class Questions:
             if not (broken or "error" in line.value) or now >= until:
                 self._observed(line)
                 return
-            await asyncio.sleep(AGAIN)
-            due = min(now + SELDOM * (now - begun), until)
-            while self._clock.now() < due:  # noqa: ASYNC110
-                await asyncio.sleep(AGAIN)  # a run's clock stops unless it is read often
+            await asyncio.sleep(max(AGAIN, min(SELDOM * (now - begun), until - now) / SECOND))
 
     async def _asked(self, promise: Promise) -> Op:
         """Ask once; the line that says what came of it."""

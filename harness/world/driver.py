@@ -182,7 +182,7 @@ class _Run:
             yield from (f"~/{file} of {folder.name}" for file in files)
 
     def _ended(self, process: Process) -> None:
-        if process is self._controller:
+        if process.name == CONTROLLER and not process.parent:
             self._world.is_over = True
         elif process.number in self._started:
             self._world.at(

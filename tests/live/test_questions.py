@@ -3,35 +3,50 @@
 from __future__ import annotations
 
 import asyncio
+import selectors
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from weaklink.harness.clock import SECOND
-from weaklink.harness.live.clocks import STILL
+from weaklink.harness.live import clocks
 from weaklink.harness.live.questions import Questions
 from weaklink.harness.op import Op
 from weaklink.harness.promise import ALWAYS, IN_THE_END, Promise
 
 
-def test_a_long_wait_takes_few_questions_and_what_always_holds_is_asked_after_it(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    times, lines, questions = [0], list[Op](), []
+class Hurried(selectors.DefaultSelector):
+    """Lets time pass instead of waiting for it."""
 
-    async def sleep(seconds: float) -> None:
-        assert seconds * SECOND < STILL
-        times.append(times[-1] + round(seconds * SECOND))
+    now = 0.0
+
+    def select(self, timeout: float | None = None) -> Any:
+        self.now += timeout or 0
+        return []
+
+
+@pytest.mark.parametrize("takes", [0, 3])
+def test_a_long_wait_takes_few_questions_and_what_always_holds_is_asked_after_it(
+    takes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hurried, lines, questions = Hurried(), list[Op](), []
+    time = SimpleNamespace(monotonic_ns=lambda: round(hurried.now * SECOND))
+    monkeypatch.setattr(clocks, "time", time)
 
     async def ask(*_: Any) -> int:
-        questions.append(times[-1])
+        questions.append(hurried.now)
+        assert len(questions) < 30
+        await asyncio.sleep(takes)
         return 1
 
-    monkeypatch.setattr(asyncio, "sleep", sleep)
     promises = [Promise("late", IN_THE_END, {}, within=100 * SECOND), Promise("ever", ALWAYS, {})]
-    database, clock = SimpleNamespace(ask=ask), SimpleNamespace(now=lambda: times[-1])
-    asyncio.run(Questions(promises, database, {}, clock, lines.append).ask_in_the_end())  # type: ignore[arg-type]
-    asked = [(line.value["promise"], line.value["asked"]) for line in lines]
-    assert asked == [("late", 100 * SECOND), ("ever", 100 * SECOND)]
-    assert len(questions) < 30
+    clock, loop = clocks.RunClock(), asyncio.SelectorEventLoop(hurried)
+    clock.begin(0)
+    monkeypatch.setattr(loop, "time", lambda: hurried.now)
+    asking = Questions(promises, SimpleNamespace(ask=ask), {}, clock, lines.append)  # type: ignore[arg-type]
+    with asyncio.Runner(loop_factory=lambda: loop) as runner:
+        runner.run(asking.ask_in_the_end())
+    assert [line.value["promise"] for line in lines] == ["late", "ever"]
+    assert 100 - takes <= round(lines[0].value["asked"] / SECOND) <= 100
+    assert len(questions) < 30 and not clock.stood
