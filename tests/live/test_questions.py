@@ -48,5 +48,5 @@ def test_a_long_wait_takes_few_questions_and_what_always_holds_is_asked_after_it
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(asking.ask_in_the_end())
     assert [line.value["promise"] for line in lines] == ["late", "ever"]
-    assert 100 - takes <= round(lines[0].value["asked"] / SECOND) <= 100
+    assert round(lines[0].value["asked"] / SECOND) == takes + 100  # from the first answer on
     assert len(questions) < 30 and not clock.stood
