@@ -16,7 +16,7 @@ SPINS = 100  # looks in vain, before time passes
 MANY = 10_000  # locks taken in a turn: who does that may wait for a variable to change
 LONGEST = 10_000_000  # ns that pass at a time for who does so
 HERE = os.path.dirname(__file__)
-NOT_THE_PROGRAM = HERE, os.path.dirname(os.__file__), "<"
+PYTHONS = os.path.dirname(os.__file__), "<"
 _taken = 0
 
 
@@ -118,15 +118,13 @@ def _step():
 
 def _place(frame):
     """The innermost line that is neither Python's own nor ours."""
-    while frame and frame.f_code.co_filename.startswith(NOT_THE_PROGRAM):
-        if "-packages/" in frame.f_code.co_filename and not frame.f_code.co_filename.startswith(
-            HERE
-        ):
-            break
+    while frame is not None:
+        file = frame.f_code.co_filename
+        is_pythons = file.startswith(PYTHONS) and "-packages/" not in file
+        if not (is_pythons or file.startswith(HERE)):
+            return f"{frame.f_code.co_name} ({os.path.basename(file)}:{frame.f_lineno})"
         frame = frame.f_back
-    if frame is None:
-        return ""
-    return f"{frame.f_code.co_name} ({os.path.basename(frame.f_code.co_filename)}:{frame.f_lineno})"
+    return ""
 
 
 _spins = [0, 0]  # the moment, and how often somebody looked in vain without waiting
