@@ -106,6 +106,14 @@ int weaklink_serve(void) {
     }
 }
 
+/* Python's own locks, as that around its interpreter lock, are held for a moment also by who waits for
+ * the world. Whoever wants one is on its way into Python, and cannot ask anything of it. */
+static int is_pythons(const void *lock) {
+    Dl_info its, pythons;
+    void *runtime = dlsym(RTLD_DEFAULT, "_PyRuntime");
+    return dladdr(lock, &its) && dladdr(runtime, &pythons) && its.dli_fbase == pythons.dli_fbase;
+}
+
 /* C code may hold a lock while it waits for the world, and another thread that wants it has to give
  * way, or nobody would ever go on. */
 int pthread_mutex_lock(pthread_mutex_t *lock) {
@@ -113,6 +121,7 @@ int pthread_mutex_lock(pthread_mutex_t *lock) {
     if (!real) real = next("pthread_mutex_lock");
     while (is_ours && !is_asking && weaklink_call && asks[lock->__data.__owner & (sizeof asks - 1)]) {
         if (!pthread_mutex_trylock(lock)) return 0;
+        if (is_pythons(lock)) break;
         hand_on(LOCKED, -1, lock, 0, 0);
     }
     return real(lock);
