@@ -72,6 +72,7 @@ class RunResult(Struct, frozen=True):
     should know (a picture that could not be drawn, a node that ended by itself). `stopped` says why
     the run was ended before its time, None where it was not. `situations` are those it was in.
     `failure` is what went wrong, called alike over plans, seeds and nights; "" where nothing did.
+    `headline` says it of this run, in one sentence.
     """
 
     plan: str
@@ -86,6 +87,7 @@ class RunResult(Struct, frozen=True):
     ops: int
     command: str
     failure: str = ""
+    headline: str = ""
     figures: Mapping[str, Any] = {}
     notes: tuple[str, ...] = ()
     stopped: str | None = None
@@ -138,6 +140,13 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
             for text in (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
         )
     )
+
+
+def headline(results: Mapping[str, Judged]) -> str:
+    """What came out otherwise than expected, in one sentence; "" where nothing did."""
+    for name, judged in _decisive(results).items():
+        return judged.cause or f"{name} is {judged.verdict}"
+    return ""
 
 
 def _decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
