@@ -39,6 +39,7 @@ def loop() -> float:
 
 def main(runs: int) -> None:
     os.chdir(Path(__file__).parents[1])
+    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})  # all its processes on one core
     plan = load_plan(Path("docs/examples/kvd.yaml"), ["driver=sim", "rate=50", "time_limit=20s"])
     slow, begun = loop(), spent()
     for seed in range(runs):

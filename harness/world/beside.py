@@ -122,9 +122,10 @@ class Beside(Process):
         environment: Mapping[str, str],
         folder: str,
         log: str,
+        floor: str,
     ) -> None:
         """Have everything ready for its first turn, in which it starts; its own library takes the
-        place of the one below Python. Raises WorldError."""
+        place of the `floor`. Raises WorldError."""
         try:
             library = built(SOURCE, shared=True)
         except WorldError as error:

@@ -123,10 +123,12 @@ class Process:
         environment: Mapping[str, str],
         folder: str,
         log: str,
+        floor: str,
     ) -> None:
-        """Start it. Raises OSError."""
+        """Start it, on the library that is its `floor` if there is one. Raises OSError."""
         path = os.pathsep.join(filter(None, (str(INSIDE), environment.get("PYTHONPATH"))))
         ours = {
+            "LD_PRELOAD": ":".join(filter(None, (floor, environment.get("LD_PRELOAD")))),
             "PYTHONPATH": path,
             "PYTHONHASHSEED": "0",
             "MALLOC_ARENA_MAX": "1",  # else threads draw lots for memory, and addresses differ
@@ -134,7 +136,8 @@ class Process:
         }
         self._log, environment = log or os.devnull, {**environment, **ours}
         with open(self._log, "ab") as out:
-            forked = template.fork(command, environment, folder, self._log, self.host.wall)
+            wall = self.host.wall
+            forked = template.fork(command, environment, folder, self._log, wall) if floor else None
             self.popen = forked or confined.popen(
                 command,
                 stdin=subprocess.DEVNULL,

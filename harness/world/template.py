@@ -27,19 +27,17 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.clock import Nanos
-from weaklink.harness.live.hosts.probe import PYTHON
+from weaklink.harness.live.hosts.probe import PYTHON, module_in
 from weaklink.harness.world import confined
 
 INSIDE = Path(__file__).with_name("inside")
 VARIABLE = "WEAKLINK_WORLD"
-FLOOR = "/floor-"  # in the name of the library below Python, without which there are no templates
 MOST = 12  # templates that are kept
 PATIENCE, ENDING = 60.0, 2.0  # seconds for one to answer, and to end
 NUMBER = struct.Struct("i")
 # The variables by which an interpreter is found and begins. A template sees no others.
 BASIC = re.compile(r"(PYTHON|PYENV_|LD_|LC_|MALLOC_|OPENBLAS_).*|PATH|HOME|VIRTUAL_ENV|LANG|TZ")
 OPTION = re.compile(r"-[bBOPsu]+|-[WX].+")  # of Python, which a template is started with, too
-MODULE = re.compile(r"[A-Za-z_][\w.]*")
 
 
 class Python(Struct, frozen=True):
@@ -172,11 +170,11 @@ def fork(
     command: Sequence[str], environment: Mapping[str, str], cwd: str, log: str, wall: Nanos
 ) -> Fork | None:
     """Start a program from its template, which is made if there is none; `wall` is what clocks show
-    when its world begins. None for one that has to be started in the ordinary way, as by a shell.
-    Raises OSError."""
+    when its world begins. It needs the library below Python. None for a program that has to be
+    started in the ordinary way, as by a shell. Raises OSError."""
     folder = os.path.abspath(cwd)
     python = _python(command, environment.get("PATH", os.defpath), folder)
-    if python is None or FLOOR not in environment["LD_PRELOAD"] or not os.path.isdir(folder):
+    if python is None or not os.path.isdir(folder):
         return None
     named = environment["PYTHONPATH"].split(os.pathsep)
     shared = [it for it in named if os.path.isabs(it)]
@@ -268,9 +266,8 @@ def _imports(python: Python, script: str, folders: Sequence[str]) -> tuple[str, 
         first = [*_of_source(python.what.encode(), folders, seen)]
     else:
         first = [*_of_files([Path(script)], folders, seen)]
-    for word in python.arguments[1:]:
-        if MODULE.fullmatch(name := word.rpartition("=")[2].partition(":")[0]):
-            first += _of_files(_own(name, folders), folders, seen)
+    for name in filter(None, map(module_in, python.arguments[1:])):
+        first += _of_files(_own(name, folders), folders, seen)
     return tuple(dict.fromkeys(first))
 
 

@@ -180,13 +180,10 @@ class World:
         process = self._new(self.hosts[host], 0, name or host, kind)
         temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
-        below = self.floor, environment.get("LD_PRELOAD")
-        ours = {
-            VARIABLE: f"{self.folder}/door:{process.number}",
-            "LD_PRELOAD": ":".join(filter(None, below)),
-        }
+        door = f"{self.folder}/door:{process.number}"
+        environment = {"TMPDIR": temporary, **environment, VARIABLE: door}
         try:
-            process.launch(command, {"TMPDIR": temporary, **environment, **ours}, folder, log)
+            process.launch(command, environment, folder, log, self.floor)
         except OSError as error:
             del self.processes[process.number]
             raise WorldError(f"{process.name}: {error.strerror}: {error.filename}") from None

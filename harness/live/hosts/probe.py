@@ -29,7 +29,7 @@ PACKAGED = (  # where packages have their programs: PyPI's from its own folder o
     "/usr/lib/postgresql/*/bin",
 )
 PYTHON = re.compile(r"python[\d.]*")
-MODULE = re.compile(r"(?:-[\w-]+=)?(\w+)[\w.]*(?::.+)?")  # also in an option: --app=shop.tasks
+MODULE = re.compile(r"(?:-[\w-]+=)?([A-Za-z_][\w.]*)(?::.+)?")
 GALERA = Path("/usr/lib/galera/libgalera_smm.so")
 
 RULES = """
@@ -109,12 +109,22 @@ def modules(command: Sequence[str]) -> dict[str, str]:
     return {"PYTHONPATH": os.pathsep.join(filter(None, found)), **project}
 
 
-def _is_module_here(word: str) -> bool:
-    """Whether a word such as `shop.api:app` names a module or package of the current folder."""
+def module_in(word: str) -> str:
+    """The module that a word of a command may name, or "".
+
+    >>> module_in("shop.api:app"), module_in("--app=shop.tasks"), module_in("-v")
+    ('shop.api', 'shop.tasks', '')
+    """
     named = MODULE.fullmatch(word)
-    if not named or word.endswith(".py"):
+    return named[1] if named else ""
+
+
+def _is_module_here(word: str) -> bool:
+    """Whether a word names a module or package of the current folder."""
+    top = module_in(word).partition(".")[0]
+    if not top or word.endswith(".py"):
         return False
-    return os.path.isfile(f"{named[1]}.py") or bool(glob(f"{named[1]}/*.py"))
+    return os.path.isfile(f"{top}.py") or bool(glob(f"{top}/*.py"))
 
 
 def _has_uv(words: Sequence[str]) -> bool:
