@@ -46,11 +46,12 @@ _VARIES = (
 )
 # Characters of a cause that are looked at: it may end in a log, whose lines may be of any length.
 _LOOKED_AT = 2_000
+_LONGEST = 160  # characters of a headline
 
 
 class Judged(Struct, frozen=True):
     """A checker's verdict beside what the plan expects of it. `attempts` says of each anomaly how
-    far orders get."""
+    far orders get. `headline` is the checker's own, where it has one."""
 
     verdict: str
     expected: str
@@ -58,6 +59,7 @@ class Judged(Struct, frozen=True):
     data: Mapping[str, Any] = {}
     anomalies: tuple[str, ...] = ()  # each in one sentence
     attempts: tuple[tuple[Attempt, ...], ...] = ()
+    headline: str = ""
 
     @property
     def exit(self) -> int:
@@ -104,9 +106,9 @@ def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
     sentences = tuple(anomaly.sentence for anomaly in result.anomalies)
     tried = tuple(anomaly.attempts for anomaly in result.anomalies)
     attempts = tried if any(tried) else ()
-    return Judged(
-        result.verdict, expected(name, expect), result.cause, result.data, sentences, attempts
-    )
+    said = result.headline or next((anomaly.headline for anomaly in result.anomalies), "")
+    wanted = expected(name, expect)
+    return Judged(result.verdict, wanted, result.cause, result.data, sentences, attempts, said)
 
 
 def worst_within(exits: Sequence[int]) -> int:
@@ -145,8 +147,46 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
 def headline(results: Mapping[str, Judged]) -> str:
     """What came out otherwise than expected, in one sentence; "" where nothing did."""
     for name, judged in _decisive(results).items():
-        return judged.cause or f"{name} is {judged.verdict}"
+        return capital(finding(name, judged))
     return ""
+
+
+def finding(name: str, judged: Judged) -> str:
+    """What one checker found, in one short sentence.
+
+    >>> finding("nodes", Judged(INVALID, VALID, "n2 ended with code 1; last lines of n2.log: ..."))
+    'n2 ended with code 1'
+    >>> finding("lost", Judged(UNKNOWN, VALID, "nothing was added"))
+    'no verdict from the check "lost": nothing was added'
+    """
+    check = f'the {"promise" if " " in name else "check"} "{name}"'
+    if judged.verdict == VALID:
+        return f"{check} was expected to fail, but nothing wrong was found"
+    if judged.verdict == UNKNOWN:
+        return f"no verdict from {check}: {gist(judged.cause or 'it gave no reason')}"
+    if name == "invariants" and not judged.headline:
+        return f"an invariant is broken: {gist(judged.cause or '')}"
+    return _shortened(judged.headline) or gist(judged.cause or f"{check} failed")
+
+
+def gist(cause: str) -> str:
+    """The beginning of a cause, without the details that follow it."""
+    return _shortened(cause.strip().partition("\n")[0].partition("; ")[0].rstrip(" :"))
+
+
+def _shortened(text: str) -> str:
+    """The text on one line, cut between two words where it is too long for a headline."""
+    line = " ".join(text[:_LOOKED_AT].split())
+    return line if len(line) <= _LONGEST else line[: _LONGEST - 3].rsplit(" ", 1)[0] + "..."
+
+
+def capital(sentence: str) -> str:
+    """The sentence with a capital letter, unless it begins with a name.
+
+    >>> capital("a read was stale"), capital("n2 crashed"), capital("getData failed")
+    ('A read was stale', 'n2 crashed', 'getData failed')
+    """
+    return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)
 
 
 def _decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:

@@ -1,6 +1,6 @@
 """The options of the tests: `--rewrite` writes the golden traces anew (see tests/golden), `--real`
 runs those that take long, most with real databases or hosts in them (`make real`). Random cases are
-in seeds.py, what a person sees in telling.py.
+in seeds.py, what a person sees in telling.py, pages in Chromium in browser.py.
 
 A test marked `needs("system: etcd", "hosts: namespaces")` is skipped where `weaklink doctor` does
 not say yes to each of these, with what is missing and how to get it.
@@ -25,7 +25,7 @@ if Path(weaklink.__file__).resolve().parents[2] != HERE:
         f"this mends it: {sys.executable} -m pip install -e {HERE}"
     )
 
-pytest_plugins = ["tests.seeds", "tests.telling"]
+pytest_plugins = ["tests.browser", "tests.seeds", "tests.telling"]
 
 LATER = [pytest.mark.real, pytest.mark.ci]  # left to CI, `make real` and the night
 

@@ -98,7 +98,8 @@ class Anomaly(Struct, frozen=True):
     of a session) and bear on it. `name` says in a few words what is wrong with the operation at
     `at`; `places` say of operations where in the system's own order they are ("zxid 1.35");
     `notes` are lines to be read beside the picture, such as entries of the log. The picture goes on
-    `until` then, where something that came after the core bears on it.
+    `until` then, where something that came after the core bears on it. `headline` is the picture's
+    title: what happened to the user's data, in a few words.
 
     `kind` is the kind of violation, as the algorithm that found it calls it. `verified` says
     whether the core was judged once more, alone, and found to contradict itself (None: nobody
@@ -128,6 +129,7 @@ class Anomaly(Struct, frozen=True):
     attempts: tuple[Attempt, ...] = ()
     more: int = 0
     until: Nanos | None = None
+    headline: str = ""
 
     @property
     def graph(self) -> nx.DiGraph[int]:
@@ -146,12 +148,16 @@ class Result(Struct, frozen=True):
     """A verdict (valid, unknown or invalid) with its reason.
 
     `cause` is None only for valid; `data` holds JSON-able figures; `anomalies` say what to draw.
+    `headline` says of an invalid one what happened to the user's data, in one short sentence: "19
+    of 336 acknowledged jobs lost". Without one, that of the first anomaly is used, or else the
+    beginning of the cause.
     """
 
     verdict: str
     cause: str | None = None
     data: dict[str, Any] = {}
     anomalies: tuple[Anomaly, ...] = ()
+    headline: str = ""
 
 
 class Budget(Protocol):

@@ -1,0 +1,97 @@
+// What browser.py measures inside a page.
+window.measures = (() => {
+  const SMALLEST = 9; // pixels of the line of a text
+  const OPERABLE = "a[href], button, input, select, textarea, summary, [tabindex='0']";
+  const all = () => [...document.body.querySelectorAll("*")];
+  const isShown = (element) => element.checkVisibility({ visibilityProperty: true, opacityProperty: true });
+  const short = (text) => text.trim().replace(/\s+/g, " ").slice(0, 50);
+  const name = (element) => `<${element.localName}> '${short(element.textContent)}'`;
+  const common = (a, b) => ({
+    left: Math.max(a.left, b.left), right: Math.min(a.right, b.right),
+    top: Math.max(a.top, b.top), bottom: Math.min(a.bottom, b.bottom),
+  });
+  const isOver = (box, pixels) => box.right - box.left > pixels && box.bottom - box.top > pixels;
+
+  // Each line of each text: the box of its letters, the part of it that is in view, and whether
+  // the rest is cut off for good, since no scrolling shows it.
+  function lines() {
+    scrollTo(0, 0);
+    const found = [], walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+    for (let node; (node = walker.nextNode()); ) {
+      const element = node.parentElement, range = document.createRange();
+      if (!node.data.trim() || !isShown(element)) continue;
+      range.selectNodeContents(node);
+      for (const { left, right, top, bottom, width, height } of range.getClientRects()) {
+        if (!width || !height) continue;
+        const isUpright = element instanceof SVGElement && Math.abs(element.getCTM().b) > 0.5;
+        const [x, y] = isUpright ? [width / 6, 0] : [0, height / 6]; // the space between lines
+        const box = { left: left + x, right: right - x, top: top + y, bottom: bottom - y };
+        let seen = box, isCut = false, scrolls = false;
+        for (let outer = element; outer !== document.body; outer = outer.parentElement) {
+          const { overflowX } = getComputedStyle(outer);
+          if (overflowX === "visible" || outer.ownerSVGElement) continue;
+          const frame = outer.getBoundingClientRect();
+          scrolls ||= overflowX === "auto" || overflowX === "scroll";
+          isCut ||= !scrolls && (box.left < frame.left - 1 || box.right > frame.right + 1
+            || box.top < frame.top - 1 || box.bottom > frame.bottom + 1);
+          seen = common(seen, frame);
+        }
+        isCut ||= !scrolls && box.left < -1;
+        found.push({ text: short(node.data), node, seen, isCut, size: isUpright ? width : height });
+      }
+    }
+    return found;
+  }
+
+  function misplaced() {
+    const flaws = [], page = document.documentElement, found = lines();
+    if (page.scrollWidth > page.clientWidth) flaws.push(`the page is ${page.scrollWidth} pixels wide`);
+    found.sort((a, b) => a.seen.top - b.seen.top).forEach((line, i) => {
+      if (line.isCut) flaws.push(`'${line.text}' is cut off`);
+      if (line.size < SMALLEST) flaws.push(`'${line.text}' is too small`);
+      for (let j = i + 1; j < found.length && found[j].seen.top < line.seen.bottom; j++) {
+        if (found[j].node !== line.node && isOver(common(line.seen, found[j].seen), 1.5))
+          flaws.push(`'${line.text}' overlaps '${found[j].text}'`);
+      }
+    });
+    return flaws;
+  }
+
+  // The texts in view, each with its box in whole pixels.
+  function inView() {
+    for (const text of document.querySelectorAll("svg text"))
+      text.style.setProperty("--fill", getComputedStyle(text).fill);
+    return lines()
+      .filter(({ node, seen }) => isOver(seen, 5) && !node.parentElement.closest(":disabled"))
+      .map(({ text, seen }) => [text, ...[seen.left, seen.top, seen.right, seen.bottom].map(Math.round)]);
+  }
+
+  const reached = new Map(); // whether each showed its focus
+  const scrolls = (e) => /auto|scroll/.test(getComputedStyle(e).overflowX)
+    && (e.scrollWidth > e.clientWidth + 1 || e.scrollHeight > e.clientHeight + 1);
+
+  // Notes from now on what gets the focus. Returns how often to press Tab to get everywhere.
+  function watchFocus() {
+    addEventListener("keyup", () => {
+      const style = getComputedStyle(document.activeElement);
+      reached.set(document.activeElement, style.outlineStyle !== "none" && parseFloat(style.outlineWidth) > 0);
+    });
+    return all().filter((e) => isShown(e) && (e.matches(OPERABLE) || scrolls(e))).length + 1;
+  }
+
+  // Something to click on may also be a part of what has the focus, or hold it.
+  function outOfReach() {
+    reached.delete(document.body);
+    const focused = [...reached.keys()];
+    const isMissed = (e) => e.matches(OPERABLE)
+      ? !e.disabled && !reached.has(e)
+      : (getComputedStyle(e).cursor === "pointer" || scrolls(e))
+        && !focused.some((other) => other.contains(e) || e.contains(other));
+    return [
+      ...all().filter((e) => isShown(e) && isMissed(e)).map((e) => `Tab does not reach ${name(e)}`),
+      ...focused.filter((e) => !reached.get(e)).map((e) => `${name(e)} does not show its focus`),
+    ];
+  }
+
+  return { misplaced, inView, watchFocus, outOfReach };
+})();
