@@ -25,11 +25,13 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Status
+from weaklink.harness.contracts.system import everyone
 from weaklink.harness.dead_end import DeadEnd
 from weaklink.harness.error import UserError
 from weaklink.harness.history import History
 from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.lies.client import Lie
+from weaklink.harness.listener import Listener
 from weaklink.harness.op import Op
 from weaklink.harness.outcome import (
     EXIT_OK,
@@ -237,14 +239,22 @@ def _drive(
 ) -> Ending:
     setup = replace(test.setup, folder=folder.path if folder else None)
     dead_end = DeadEnd() if foreign(setup.system) else None
+    listens = folder and (dead_end or test.driver.name == "live")
+    listener = Listener(steps, folder.path, everyone(setup.system)) if folder and listens else None
 
     def status(now: Status) -> None:
+        if listener:
+            listener.look(now.now)
         if dead_end:
             dead_end.look(ops, now.now)
         if on_status:
             on_status(now, ops)
 
-    return test.driver.drive(setup, steps, status)
+    try:
+        return test.driver.drive(setup, listener or steps, status)
+    finally:
+        if listener:
+            listener.close()
 
 
 def _keep_late(
