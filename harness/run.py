@@ -6,9 +6,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.harness import build
@@ -46,8 +44,8 @@ from weaklink.harness.outcome import (
     wrongs,
 )
 from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
-from weaklink.harness.plan.tree import as_written
 from weaklink.harness.report.notes import one_sided, taken_twice, unable, unread
+from weaklink.harness.secrecy import Secrets
 from weaklink.harness.situations import situations
 from weaklink.harness.store import HISTORY, RunFolder, open_run, remove, save_early
 
@@ -55,36 +53,23 @@ LATE = ("failures", "wrong")  # what is kept of simulated runs is known when the
 
 
 class Recorder:
-    """Where the interpreter's ops go: into memory, into the run's folder if there is one, and to
-    who judges them while the run goes on. Errors, which may be any library's words, are without the
-    values of the plan's variables: these may be secrets."""
+    """Where the interpreter's ops go, without `secrets`: into memory, into the run's folder if
+    there is one, and to who judges them while the run goes on."""
 
-    def __init__(
-        self,
-        folder: RunFolder | None,
-        online: Online | None = None,
-        variables: Mapping[tuple[str, str], str] | None = None,
-    ) -> None:
+    def __init__(self, folder: RunFolder | None, online: Online | None, secrets: Secrets) -> None:
         self.ops: list[Op] = []
-        self._variables = variables or {}
+        self._hide = secrets.hidden_op if secrets else None
         self._write = folder.record if folder else None
         self._judge = online.feed if online else None
 
     def __call__(self, op: Op) -> None:
-        if self._variables and op.error is not UNSET:
-            op = replace(op, error=self._hidden(op.error))
+        if self._hide:
+            op = self._hide(op)
         self.ops.append(op)
         if self._write:
             self._write(op)
         if self._judge:
             self._judge(op)
-
-    def _hidden(self, error: Any) -> Any:
-        if isinstance(error, (list, tuple)):
-            return [self._hidden(part) for part in error]
-        if isinstance(error, dict):
-            return {name: self._hidden(part) for name, part in error.items()}
-        return as_written(error, self._variables) if isinstance(error, str) else error
 
 
 def run_plan(
@@ -119,11 +104,12 @@ def run_plan(
     folder = open_run(results, plan, started, command) if early and results else None
     if folder:
         on_folder(folder.path)
-    recorder = Recorder(folder, test.online, plan.variables)
+    secrets = Secrets(plan)
+    recorder = Recorder(folder, test.online, secrets)
     tell = folder.log if folder else None
     steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
     try:
-        ending = _drive(test, steps, folder, recorder.ops, on_status)
+        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
     except BaseException:
         if folder:
             folder.save_history(History(recorder.ops), {})
@@ -131,8 +117,8 @@ def run_plan(
     finally:
         if test.online:
             test.online.close()
-        if folder and plan.variables:
-            folder.hide(plan.variables)
+        if folder:
+            secrets.hide_in(folder.written_by_others())
     alarm = test.online.alarm if test.online else None
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:

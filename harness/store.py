@@ -21,7 +21,7 @@ from weaklink.harness.op import UNREADABLE, Op
 from weaklink.harness.outcome import Judged, RunResult
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.plan.read import read_plan
-from weaklink.harness.plan.tree import AsWritten, as_written
+from weaklink.harness.plan.tree import AsWritten
 
 T = TypeVar("T")
 
@@ -129,12 +129,12 @@ class RunFolder:
             point(self.path.parent / "latest", self.path.name)
             point(results / "latest", f"{self.path.parent.name}/{self.path.name}")
 
-    def hide(self, variables: Mapping[tuple[str, str], str]) -> None:
-        """Have the commands that nodes were started with say these as the plan does: they may be
-        secrets."""
-        for command in self.path.glob("*/command"):
-            with suppress(OSError, ValueError):
-                command.write_text(as_written(command.read_text(), variables))
+    def written_by_others(self) -> Iterator[Path]:
+        """The files that may hold what nodes wrote or were given."""
+        for folder, _, names in os.walk(self.path):
+            for path in (Path(folder, name) for name in names):
+                if path not in (self.path / HISTORY, self.path / PLAN):
+                    yield path
 
     def drop_data(self) -> None:
         """Take away what programs had on their disks: hundreds of megabytes with some databases."""

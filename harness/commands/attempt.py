@@ -24,6 +24,7 @@ from weaklink.harness.live.hosts import unshare
 from weaklink.harness.outcome import EXIT_BROKEN, RunResult, gist, reason
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.run import run_plan
+from weaklink.harness.secrecy import Secrets
 from weaklink.harness.store import load_run, open_run, save_early
 from weaklink.systems import REGISTRY
 
@@ -133,8 +134,10 @@ def attempt(
     except (Exception, SystemExit) as error:  # a system of the user's own may want to exit
         if isinstance(error, UserError) and not isinstance(error, HistoryError):
             raise
-        what = str(error) if isinstance(error, WeaklinkError) else one_line(error)
+        secrets = Secrets(plan)
+        what = secrets.hidden(str(error) if isinstance(error, WeaklinkError) else one_line(error))
         log = write_traceback(folder or results)
+        secrets.hide_in([log] if log else [])
         outcome = broken(plan, started, folder, command, what)
         if folder is not None:
             with suppress(UserError):

@@ -43,6 +43,10 @@ SLOWEST = 0.0001  # operations a second
 LONGEST = 80  # letters of a name
 # Folders and links of results/ that a plan's own folder must not be.
 RESERVED = ("current", "latest", "index.html", "README.md")
+_TO_JUDGE = re.compile(  # fields of promises and workloads that judging a run needs
+    r"\.promises\..*\.(finds(\..+)?|times|within|every|python|at)$"
+    r"|\.workload(?!\.operations\.)|\.workload\.operations\.[^.]+\.(weight|at)$"
+)
 
 
 class _Invalid(Exception):
@@ -137,12 +141,28 @@ def read(tree: Tree, path: Path | None, mistakes: list[Mistake]) -> Plan | None:
             mistakes.append(Mistake(tree.find("concurrency"), "concurrency", what))
     if not all(key in values for key in ("name", "system", "workload")):
         return None
+    system = values["system"].name
     _side_by_side(tree, values, mistakes)
-    has_secrets = is_own(values["system"].name) or values["system"].name in (PROGRAM, SERVICES)
-    secret = ["options", *(["system"] if has_secrets else [])]
-    variables = Tree({k: v for k, v in tree.value.items() if k in secret}, tree.place).variables()
-    variables.pop((".system.name", values["system"].name), None)  # whoever reads a run needs it
-    return Plan(**values, path=path, variables=variables)
+    return Plan(**values, path=path, variables=_kept_as_written(tree, system, values))
+
+
+def _kept_as_written(tree: Tree, system: str, values: dict[str, Any]) -> dict[tuple[str, str], str]:
+    """The values with variables that may be secrets, by their fields in the saved plan: all but
+    those that somebody needs to judge the run again. `system` is its name as it was given."""
+    home = ".system"
+    if values["system"].name != system:  # it has become a service
+        home += f".services.{ALONE}" + (f".{system}" if system != PROGRAM else "")
+    fields = {"options": ".options", "promises": ".promises"}
+    if is_own(system) or values["system"].name in (PROGRAM, SERVICES):
+        fields["system"] = home
+    if values["workload"].name == OPERATIONS:
+        fields["workload"] = ".workload"
+    return {
+        (field, value): written
+        for key in fields.keys() & tree.value.keys()
+        for (field, value), written in tree.value[key].variables(fields[key]).items()
+        if not (field in (home, f"{home}.name") or _TO_JUDGE.match(field))
+    }
 
 
 def _side_by_side(tree: Tree, values: dict[str, Any], mistakes: list[Mistake]) -> None:

@@ -111,6 +111,18 @@ def names(written: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(filter(None, found)))
 
 
+def values_in(text: str, written: str) -> list[tuple[str, str]]:
+    """The variables of what was written, each with the value that it has in the text.
+
+    >>> values_in("--login=me:s3cret", "--login=${USER}:${PASSWORD:-}")
+    [('USER', 'me'), ('PASSWORD', 's3cret')]
+    """
+    variables = [match[2] for match in _VARIABLE.finditer(written) if match[2]]
+    marked = _VARIABLE.sub(lambda match: match[1] or "\0", written)
+    found = re.fullmatch("(.*?)".join(map(re.escape, marked.split("\0"))), text, re.DOTALL)
+    return list(zip(variables, found.groups() if found else [text], strict=False))
+
+
 def as_written(text: str, variables: Mapping[tuple[str, str], str]) -> str:
     """The text with what was written for each value of a variable (see Tree.variables)."""
     for (_, value), written in variables.items():

@@ -18,10 +18,9 @@ import pytest
 from weaklink.harness.cli import main
 from weaklink.harness.commands.terminal import write_traceback
 from weaklink.harness.contracts.driver import Ending
-from weaklink.harness.op import Op
 from weaklink.harness.progress import counted
 from weaklink.harness.report.gallery import DRAWN
-from weaklink.harness.run import Recorder, was_full
+from weaklink.harness.run import was_full
 from weaklink.harness.store import LARGEST, RESULTS, RunFolder
 
 Output = pytest.CaptureFixture[str]
@@ -322,12 +321,6 @@ def test_the_value_of_a_variable_is_in_no_file_and_on_no_terminal(
     assert (
         "RuntimeError: cannot log in with ${TOKEN} (" in said.err and "own_toy.py:10)" in said.err
     )
-
-
-def test_what_a_library_says_is_kept_without_the_value_of_a_variable() -> None:
-    recorder = Recorder(None, variables={(".password", "s3cret"): "${TOKEN}"})
-    recorder(Op(0, 1, 0, "fail", "read", None, ["refused", {"url": "http://app:s3cret@n1"}]))
-    assert recorder.ops[0].error == ["refused", {"url": "http://app:${TOKEN}@n1"}]
 
 
 def test_a_variable_names_no_plan(capsys: Output) -> None:

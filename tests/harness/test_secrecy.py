@@ -1,0 +1,120 @@
+"""A run's folder holds no secret, wherever the plan uses it and whatever its program does."""
+
+import json
+import sys
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+
+from weaklink.harness.cli import main
+from weaklink.harness.op import NEMESIS, WATCH, Op
+from weaklink.harness.plan.read import read_plan
+from weaklink.harness.secrecy import Secrets
+
+TOKEN = 'sk/9Xq"7-live'
+TELLTALE = """
+import http.server, json, os, sys
+from urllib.parse import quote
+
+token = os.environ["KEY"]
+print("starting with", sys.argv, repr(token), quote(token), open("app.conf").read(), flush=True)
+with open(sys.argv[2] + "/db", "wb") as file:
+    file.write(b"\\0\\1" + token.encode() + b"\\2")
+if os.environ["DIES"] == "yes":
+    raise SystemExit("cannot log in with " + token)
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = json.dumps([self.headers.get("Authorization")]).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+http.server.HTTPServer(("", int(sys.argv[1])), Handler).serve_forever()
+"""
+PLAN = """
+system:
+  command: [PYTHON, app.py, "{client}", "{data}", "--key=${TOKEN}"]
+  environment: {KEY: "${TOKEN}", DIES: "${DIES}"}
+  files: {app.conf: "key = ${TOKEN}"}
+nodes: 1
+workload:
+  operations:
+    look: {get: /, headers: {Authorization: "Bearer ${TOKEN}"}}
+promises:
+  - nobody is known:
+      always:
+        {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", finds: nothing}
+time_limit: 300ms
+recovery: 100ms
+"""
+
+
+def secrets_of(system: str, **environ: str) -> Secrets:
+    Path("p.yaml").write_text(f"system: {system}\nworkload: register\n")
+    return Secrets(read_plan(Path("p.yaml"), environ=environ))
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize(("dies", "code"), [("no", 1), ("yes", 255)])
+def test_a_program_that_tells_its_secret_everywhere_leaves_it_nowhere(
+    dies: str, code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("app.py").write_text(TELLTALE)
+    Path("p.yaml").write_text(PLAN.replace("PYTHON", sys.executable))
+    for name, value in {"TOKEN": TOKEN, "DIES": dies, "EVERY": "100ms"}.items():
+        monkeypatch.setenv(name, value)
+    assert main(["run", "p.yaml", "--driver", "sim"]) == code
+    said = "".join(capsys.readouterr())
+    assert "${TOKEN}" in said and "9Xq" not in said
+    files = [path for path in Path("results").rglob("*") if path.is_file()]
+    assert [path for path in files if b"9Xq" in path.read_bytes() and path.suffix != ".png"] == []
+    (data,) = Path("results/p").glob("2*/n1/data/db")
+    assert data.read_bytes() == b"\0\1" + b"*" * len(TOKEN) + b"\2"
+    if dies == "no":
+        assert main(["replay", "latest"]) == 1
+        assert "the same history" in capsys.readouterr().out
+        monkeypatch.delenv("TOKEN")
+        monkeypatch.delenv("EVERY")
+        assert main(["check", "results/latest"]) == 1
+
+
+def test_a_secret_is_known_by_its_parts_and_in_its_forms() -> None:
+    environ = {
+        "URL": "postgres://app:p%40ssw0rd@db/x",
+        "PEM": "first line\nsecond line",
+        "T": TOKEN,
+    }
+    secrets = secrets_of("{command: [app, '${URL}', '${PEM}', '--t=${T}']}", **environ)
+    said = {"why": ["p@ssw0rd", "> second line", json.dumps(TOKEN), f"/?t={quote(TOKEN, '')}"]}
+    assert secrets.hidden(said) == {"why": ["${URL}", "> ${PEM}", '"${T}"', "/?t=${T}"]}
+
+
+@pytest.mark.parametrize("value", ["on", "20417123", "register"])
+def test_what_is_short_or_a_number_or_in_the_plan_anyway_is_no_secret(value: str) -> None:
+    assert not secrets_of("{command: [app, '${X}']}", X=value)
+
+
+def test_a_word_is_hidden_neither_within_others_nor_in_faults_and_roles() -> None:
+    secrets = secrets_of("{command: [app, '${X}']}", X="leader")
+    assert secrets.hidden("leader, leaderless") == "${X}, leaderless"
+    for op in (
+        Op(0, 0, WATCH, "info", "role", ["leader", 1]),
+        Op(0, 0, NEMESIS, "info", "kill", "leader"),
+    ):
+        assert secrets.hidden_op(op) == op
+
+
+def test_no_file_is_changed_outside_the_run() -> None:
+    secrets = secrets_of("{command: [app, '${X}']}", X=TOKEN)
+    Path("theirs").write_text(TOKEN)
+    Path("soft").symlink_to("theirs")
+    Path("hard").hardlink_to("theirs")
+    secrets.hide_in([Path("soft"), Path("hard")])
+    assert (Path("theirs").read_text(), Path("hard").read_text()) == (TOKEN, "${X}")
