@@ -127,6 +127,8 @@ def bands(history: History) -> list[FaultInterval]:
         if event.f in kind.starts:
             open_.setdefault(name, []).append(event)
         else:
+            if event.done is None and name not in open_:  # only the request names every package
+                name = (kind.name, "")
             end = event.done if event.done is not None else event.asked
             nodes = set(event.nodes)
             starts = open_.pop(name, [])
@@ -179,7 +181,7 @@ OUT = {  # what a fault makes of its nodes, by the op that begins it
 
 def minorities(faults: Sequence[FaultInterval], nodes: Sequence[str]) -> list[Minority]:
     """The times in which faults left no majority of the nodes, in order."""
-    hits = [(fault, _hit(fault, nodes)) for fault in faults if fault.f in OUT]
+    hits = [(fault, taken_out(fault, nodes)) for fault in faults if fault.f in OUT]
     hits.sort(key=lambda hit: [*OUT].index(hit[0].f))  # who is down and cut off is down
     found: list[Minority] = []
     for start, end in pairwise(sorted({time for f, _ in hits for time in (f.start, f.end)})):
@@ -192,7 +194,7 @@ def minorities(faults: Sequence[FaultInterval], nodes: Sequence[str]) -> list[Mi
     return found
 
 
-def _hit(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
+def taken_out(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
     """The replicas that a fault took out; of a partition the smaller side, and nobody where there
     are no sides."""
     hit = [node for node in nodes if node in fault.nodes]

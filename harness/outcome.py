@@ -138,7 +138,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
     return tuple(
         dict.fromkeys(
             f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {reason(text)}"
-            for name, judged in _decisive(results).items()
+            for name, judged in decisive(results).items()
             for text in (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
         )
     )
@@ -146,7 +146,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
 
 def headline(results: Mapping[str, Judged]) -> str:
     """What came out otherwise than expected, in one sentence; "" where nothing did."""
-    for name, judged in _decisive(results).items():
+    for name, judged in decisive(results).items():
         return capital(finding(name, judged))
     return ""
 
@@ -189,7 +189,7 @@ def capital(sentence: str) -> str:
     return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)
 
 
-def _decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
+def decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
     """What came out otherwise than expected, by name, without what says no more: a broken invariant
     ended the run, and beside what is wrong it does not matter what nobody knows."""
 

@@ -39,6 +39,7 @@ from weaklink.harness.outcome import (
     OF_THE_END,
     Judged,
     RunResult,
+    decisive,
     each_once,
     headline,
     judge,
@@ -49,7 +50,8 @@ from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
 from weaklink.harness.plan.tree import as_written
 from weaklink.harness.report.notes import one_sided, taken_twice, unable, unread
 from weaklink.harness.situations import situations
-from weaklink.harness.store import HISTORY, RunFolder, open_run, remove, save_early
+from weaklink.harness.store import HISTORY, RunFolder, open_run, remove, save_early, write_json
+from weaklink.harness.trail import FILE as TRAIL
 
 LATE = ("failures", "wrong")  # what is kept of simulated runs is known when they are over
 
@@ -203,6 +205,8 @@ def run_plan(
         return replace(outcome, folder=None)
     if keep == "all" or (code != EXIT_OK and failure not in known):
         save_early(folder.path, outcome)  # drawing takes long, and may be stopped
+        if not has_processes and code != EXIT_OK:
+            notes += _keep_trail(folder.path, plan, lie, history, checked, outcome, ending)
         notes += _draw(folder.path, plan, history, checked, outcome)
         outcome = replace(outcome, notes=tuple(notes))
     if code == EXIT_OK:
@@ -325,6 +329,43 @@ def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
     if ending.hindered:
         return {"nodes": Result(UNKNOWN, each_once(ending.hindered))}
     return {"nodes": Result(VALID)}
+
+
+def _keep_trail(
+    folder: Path,
+    plan: Plan,
+    lie: Lie | None,
+    history: History,
+    results: Mapping[str, Result],
+    outcome: RunResult,
+    ending: Ending,
+) -> list[str]:
+    """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
+    a note, never a verdict."""
+    from weaklink.harness.report.lanes import index_calls
+    from weaklink.harness.sim.tracer import retrace
+
+    anomalies = results[next(iter(decisive(outcome.results)))].anomalies
+    order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
+    calls = index_calls(history, set(order))
+    if not (calls or ending.violation):
+        return []
+    try:
+        test = build.test(plan, lie)
+        again = Recorder(None, test.online, plan.variables)
+        steps = Interpreter(test.generator, plan.concurrency, again)
+        wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
+        try:
+            trail = retrace(test.setup, steps, ending, wrong)
+        finally:
+            if test.online:
+                test.online.close()
+        if trail is None or again.ops != history.ops[: len(again.ops)]:
+            return ["a second run with the same seed differed: something does not follow the seed"]
+        write_json(folder / TRAIL, trail)
+    except Exception as error:
+        return [f"the steps that led there could not be traced: {type(error).__name__}: {error}"]
+    return []
 
 
 def _draw(

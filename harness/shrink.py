@@ -76,6 +76,23 @@ def with_fewer_choices(
     return replace(plan, options={**options, "choices": left}) if len(left) <= CHOICES else plan
 
 
+def removed(plan: Plan, small: Plan) -> tuple[str, ...]:
+    """In words, what a plan has that a smaller one does without."""
+    had, has = (Counter(fault.name for fault in one.nemesis) for one in (plan, small))
+    gone = [f"{n} of {had[name]} {name} faults" for name, n in (had - has).items()]
+    sizes = {
+        "nodes": (plan.nodes, small.nodes),
+        "clients": (plan.concurrency, small.concurrency),
+        "keys": (plan.workload.options.get("keys"), small.workload.options.get("keys")),
+    }
+    for what, (before, after) in sizes.items():
+        if isinstance(before, int) and isinstance(after, int) and after < before:
+            gone.append(f"{before - after} of {before} {what}")
+    options = {*plan.options} - {*small.options, "depth"}
+    options |= {*plan.workload.options} - {*small.workload.options}
+    return (*gone, *(f"the option {name}" for name in sorted(options)))
+
+
 def _least(
     plan: Plan, smaller: Callable[[Plan], Iterator[Plan]], shows: Shows, is_time: Callable[[], bool]
 ) -> Plan:

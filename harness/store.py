@@ -28,6 +28,8 @@ T = TypeVar("T")
 HISTORY = "history.jsonl"
 RESULTS = "results.json"
 PLAN = "plan.yaml"
+SHRUNK = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
+BRIEF = "brief.md"  # of a failure; also .json and .html
 CHOICES = "choices.json"  # of a simulated world's schedule
 LOG = "weaklink.log"
 

@@ -39,6 +39,7 @@ def redraw(name: str) -> int:
     again = judge_again(folder, None)
     stored = again.run.results
     plan = again.run.plan
+    told = [str(note) for note in stored.get("notes") or ()]
     notes = report.draw(
         folder,
         plan,
@@ -49,7 +50,8 @@ def redraw(name: str) -> int:
         driver=plan.driver,
         duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
         warning="; ".join(again.notes),
-        told=[str(note) for note in stored.get("notes") or ()],
+        told=told,
+        broke=told[0] if told and stored.get("exit") == EXIT_BROKEN else "",
         command=load.replay(folder),  # not what is kept: who made the folder would choose it
     )
     for note in dict.fromkeys((*again.notes, *notes)):

@@ -24,7 +24,7 @@ from weaklink.harness.live.hosts import unshare
 from weaklink.harness.outcome import EXIT_BROKEN, RunResult, gist, reason
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.run import run_plan
-from weaklink.harness.store import load_run, open_run, save_early
+from weaklink.harness.store import load_history, load_run, open_run, save_early
 from weaklink.systems import REGISTRY
 
 T = TypeVar("T")
@@ -147,7 +147,18 @@ def attempt(
                 outcome = replace(outcome, folder=folder)
         if folder is not None:
             save_early(folder, outcome)
+            if outcome.failure not in known:
+                _write_brief(folder, plan, outcome)
         return outcome
+
+
+def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
+    """The brief of a run that broke off. What broke the run may break this, too."""
+    from weaklink.harness.report import brief
+
+    with suppress(Exception):
+        history = load_history(folder, {})
+        brief.write(folder, plan, history, {}, {}, command=outcome.command, broke=outcome.notes[0])
 
 
 def outcome_of(outcome: RunResult | WorldError, plan: Plan, command: str) -> RunResult:

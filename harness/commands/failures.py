@@ -14,14 +14,14 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from weaklink.harness.build import load_plan
-from weaklink.harness.commands.shrink import SHRUNK, Smaller
+from weaklink.harness.commands.shrink import Smaller
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import PlanError, UserError
 from weaklink.harness.explore import VARIED, takes_any_nodes
 from weaklink.harness.outcome import EXIT_UNKNOWN, RunResult
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.report.words import several
-from weaklink.harness.store import PLAN, decoded, write_json
+from weaklink.harness.store import PLAN, SHRUNK, decoded, write_json
 
 FILE = "failures.json"
 KEPT = 5  # examples of a failure

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
 from itertools import count
@@ -28,12 +28,12 @@ from weaklink.harness.error import UserError
 from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.outcome import EXIT_BROKEN, Judged, RunResult, expected, wrongs
 from weaklink.harness.plan.model import Plan, dump_plan
+from weaklink.harness.report.brief import Shrinking, tell_shrinking
 from weaklink.harness.report.words import several
 from weaklink.harness.run import run_plan
-from weaklink.harness.shrink import explicit, shrunk, with_fewer_choices
-from weaklink.harness.store import CHOICES, contents, load_run, write_whole
+from weaklink.harness.shrink import explicit, removed, shrunk, with_fewer_choices
+from weaklink.harness.store import CHOICES, SHRUNK, contents, load_run, write_whole
 
-SHRUNK = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
 LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
 AGAIN = 5  # runs of the smallest plan of a live run
 SEEDS = 3  # that are tried with each smaller plan, at least
@@ -138,6 +138,12 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
     elif not shown and outcome.exit != EXIT_BROKEN:
         why = "something outlives a run, or depends on the order of a set"
         gain += f"; in a new process it DOES NOT fail: {why}"
+    if shown and outcome.folder:
+        first = replace(plan, nemesis=explicit(plan, stored.history))
+        told = Shrinking(gain, removed(first, small), folder.resolve().name, outcome.folder.name)
+        with suppress(OSError, UserError):  # the smallest plan is kept all the same
+            tell_shrinking(outcome.folder, told)
+            tell_shrinking(folder, told)
     return Smaller(small, is_smallest, outcome, shown, f"{gain}: {path}")
 
 

@@ -31,6 +31,7 @@ from weaklink.harness.report.notes import (
     planted,
 )
 from weaklink.harness.report.words import clean, several
+from weaklink.harness.store import BRIEF
 
 LINEARIZABLE = {
     VALID: "linearizable",
@@ -157,6 +158,7 @@ def _files(folder: Path | None) -> list[tuple[str, Path | str]]:
     pictures: list[tuple[str, Path | str]] = [("picture", picture)] if picture else []
     report = folder / "report.html"
     drawn = report if report.is_file() else f"is drawn by: {program()} report {folder}"
+    pictures += [("brief", folder / BRIEF)] if (folder / BRIEF).is_file() else []
     return [*pictures, ("report", drawn), ("folder", folder)]
 
 

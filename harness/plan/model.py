@@ -100,11 +100,12 @@ def hosts_in_words(hosts: str | tuple[str, ...]) -> str:
     return hosts if isinstance(hosts, str) else ", ".join(hosts)
 
 
-def dump_plan(plan: Plan, command: str = "") -> str:
+def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     """The plan as YAML, all defaults written out; loading it gives the same plan. Options of the
     driver, and of a system or program of the user's own, keep their variables: they may be secrets.
 
-    `command` (how to run it again) goes into a comment at the top.
+    `command` (how to run it again) goes into a comment at the top. A plan that `is_short` is to be
+    read: it has no title, no description and no defaults.
     """
     import yaml
 
@@ -117,6 +118,10 @@ def dump_plan(plan: Plan, command: str = "") -> str:
     for key in ("nemesis_interval", "time_limit", "recovery"):
         document[key] = exact(document[key])
     document["costs"] = _costs(plan.costs)
+    for field in fields(Plan) if is_short else ():
+        default = field.default_factory() if callable(field.default_factory) else field.default
+        if getattr(plan, field.name) == default or field.name in ("title", "description"):
+            document.pop(field.encode_name, None)
     head = f"# Run again with: {command}\n" if command else ""
     document = _plain(document, plan.variables)
 
@@ -124,7 +129,16 @@ def dump_plan(plan: Plan, command: str = "") -> str:
         """Quotes what is to stay text."""
 
     Dumper.add_representer(_Quoted, lambda to, text: to.represent_scalar(_TEXT, text, style="'"))
-    return head + yaml.dump(document, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=100)
+    flow = None if is_short else False
+    return head + yaml.dump(
+        document,
+        None,
+        Dumper,
+        default_flow_style=flow,
+        sort_keys=False,
+        allow_unicode=True,
+        width=100,
+    )
 
 
 def _costs(costs: Costs) -> dict[str, Any]:

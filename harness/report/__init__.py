@@ -28,16 +28,18 @@ def draw(
     command: str,
     warning: str = "",
     told: Sequence[str] = (),
+    broke: str = "",
 ) -> list[str]:
     """Write report.html, timeline.svg, latency.svg, rate.svg and, for what is invalid,
     anomalies/<key or number>.svg and .html (a page to step through) into the run's folder; the
-    first error's picture also as .png, with messages.svg where the run kept its messages.
+    first error's picture also as .png, with messages.svg where the run kept its messages. A run
+    that did not come out as expected, or that `broke` off for this reason, also gets its brief.
 
     `duration` is in seconds; `command` runs it again; `warning` is said below the verdict, and
     `told`, what else is to be known of the run, at the end. Returns a note for each picture that
     could not be drawn: that never raises, and never changes a verdict.
     """
-    from weaklink.harness.report import gallery, latency, page, panels, rate, timeline
+    from weaklink.harness.report import brief, gallery, latency, page, panels, rate, timeline
     from weaklink.harness.report.notes import Notes
 
     notes = Notes()
@@ -47,6 +49,11 @@ def draw(
     shown: list[page.Drawn] = []
     draw_anomalies = partial(gallery.draw, folder, history, results, faults, notes)
     notes.try_("the anomalies", lambda: shown.extend(draw_anomalies()))
+    tell = partial(brief.write, folder, plan, history, results, judged, command=command)
+    known = [*filter(None, [warning]), *told]
+    notes.try_(
+        brief.MARKDOWN, partial(tell, picture=first_picture(folder), notes=known, broke=broke)
+    )
     threads = plan.concurrency
     pictures: dict[str, Callable[[Path], None]] = {
         "timeline": lambda to: timeline.draw(to, history, faults, errors, concurrency=threads),

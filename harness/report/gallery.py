@@ -11,11 +11,12 @@ from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
 from weaklink.harness.fault_interval import FaultInterval
 from weaklink.harness.history import History
 from weaklink.harness.message_log import FILE as MESSAGES
-from weaklink.harness.report import anomaly as picture, explorer, spacetime
+from weaklink.harness.report import anomaly as picture, explorer, spacetime, trail
 from weaklink.harness.report.lanes import index_calls, observed
-from weaklink.harness.report.notes import Notes
+from weaklink.harness.report.notes import INVARIANTS, Notes
 from weaklink.harness.report.page import Drawn, say_plainly
 from weaklink.harness.report.words import clean, file_name, show_value
+from weaklink.harness.trail import load_trail
 
 ANOMALIES = "anomalies"  # the folder
 DRAWN = (".svg", ".png", ".html")  # what a report writes
@@ -32,6 +33,7 @@ def draw(
     """Write anomalies/<key or number>.svg and .html, the picture and the page, for what is invalid,
     and say what to show. The first error has a .png beside it, the run's thumbnail, and where the
     run kept its messages, those around it in messages.svg. More than one page have an index.html.
+    A broken invariant comes first, as anomalies/invariants.svg.
     """
     anomalies = [
         (name, anomaly)
@@ -40,6 +42,8 @@ def draw(
         for anomaly in result.anomalies
     ]
     _clear(folder / ANOMALIES)
+    is_broken = INVARIANTS in results and results[INVARIANTS].verdict == INVALID
+    broken = _invariant(folder, results[INVARIANTS], faults, notes) if is_broken else []
     if anomalies:
         (folder / ANOMALIES).mkdir(parents=True, exist_ok=True)
     calls = index_calls(history) if anomalies else {}
@@ -54,7 +58,7 @@ def draw(
             path = folder / ANOMALIES / f"{stem}.svg"
             draw_ = partial(
                 picture.draw, path, one, calls, faults, seen,
-                title=title, png=not pages, timed=history.timed,
+                title=title, png=not (pages or broken), timed=history.timed,
             )  # fmt: skip
             ready = path if notes.try_(f"anomalies/{path.name}", draw_) else None
             page = path.with_suffix(".html")
@@ -69,7 +73,24 @@ def draw(
     if len(stems) > 1:
         index = folder / ANOMALIES / "index.html"
         notes.try_(f"anomalies/{index.name}", partial(explorer.write_index, index, pages))
-    return pages
+    return [*broken, *pages]
+
+
+def _invariant(
+    folder: Path, result: Result, faults: Sequence[FaultInterval], notes: Notes
+) -> list[Drawn]:
+    """The picture of a broken invariant, where the run has a trail."""
+    path = folder / ANOMALIES / f"{INVARIANTS}.svg"
+    title, sentence = "An invariant is broken", clean(result.cause or "")
+
+    def draw_() -> None:
+        kept = load_trail(folder)
+        if kept is not None and kept.steps:
+            path.parent.mkdir(exist_ok=True)
+            trail.draw(path, title, sentence, kept.steps, faults)
+
+    notes.try_(f"anomalies/{path.name}", draw_)
+    return [Drawn(title, sentence, path)] if path.exists() else []
 
 
 def _clear(folder: Path) -> None:
@@ -92,7 +113,7 @@ def _stems(anomalies: Sequence[Anomaly]) -> list[str]:
     used: list[str] = []
     for number, anomaly in enumerate(anomalies, 1):
         stem = "" if anomaly.key is None else file_name(str(anomaly.key))
-        stem = stem if stem and stem not in (*used, "index") else str(number)
+        stem = stem if stem and stem not in (*used, "index", INVARIANTS) else str(number)
         while stem in used:
             stem += "-2"
         used.append(stem)

@@ -25,7 +25,7 @@ from weaklink.harness.report.lanes import observed, observed_counts
 from weaklink.harness.report.notes import INVARIANTS, cause_in, follows, is_stopped, planted
 from weaklink.harness.report.panels import bands, events
 from weaklink.harness.report.words import at_time, clean, show_value, visible
-from weaklink.harness.store import write_whole
+from weaklink.harness.store import BRIEF, write_whole
 from weaklink.harness.unavailability import stalls
 
 if TYPE_CHECKING:
@@ -248,6 +248,7 @@ def write(
         planted=[clean(line) for line in planted(plan, {row.name: row for row in rows})],
         facts=[*facts, *_facts(plan, history)],
         command=command,
+        has_brief=(folder / BRIEF).is_file(),
         anomalies=[
             {
                 "title": a.title,

@@ -52,7 +52,7 @@ def lines(anomaly: Anomaly, calls: Mapping[int, Call], *, timed: bool = True) ->
         for row in rows
     ]
     numbers = {i: n for n, i in enumerate(core, 1)}
-    below = [*_why(anomaly, numbers), *(_plain(note) for note in anomaly.notes)]
+    below = [*why_in_order(anomaly, numbers), *(_plain(note) for note in anomaly.notes)]
     return [_head(anomaly, len(core)), *(line.rstrip() for line in shown), *below]
 
 
@@ -119,8 +119,8 @@ def _remark(anomaly: Anomaly, i: int, call: Call, timed: bool) -> str:
     return "; ".join(filter(None, marks))
 
 
-def _why(anomaly: Anomaly, numbers: Mapping[int, int]) -> list[str]:
-    """The edges of the graph, one a line."""
+def why_in_order(anomaly: Anomaly, numbers: Mapping[int, int]) -> list[str]:
+    """The edges of the graph, one a line, between operations that have these numbers."""
     folds = {(fold.source, fold.target): fold for fold in anomaly.folded}
     lines: dict[str, None] = {}
     in_time = sum(edge.kind == "rt" for edge in anomaly.edges)

@@ -80,7 +80,7 @@ class SimDriver:
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """See harness.contracts.driver.Driver. A node whose core raises an error has ended by
         itself, as its process would have: that, too, breaks an invariant."""
-        run = _Run(setup, steps)
+        run = SimRun(setup, steps)
         try:
             with _seldom_collected():
                 return run.drive(on_status)
@@ -99,7 +99,7 @@ def _seldom_collected() -> Iterator[None]:
         gc.set_threshold(*was)
 
 
-class _Run:
+class SimRun:
     """One run: the cluster, its clients, and the interpreter's commands."""
 
     def __init__(self, setup: Setup, steps: Steps) -> None:
@@ -159,7 +159,7 @@ class _Run:
                 self._start(node)
             self.sim.at(self.options.warmup, self._begin)
             self._loop(on_status)
-            self._check()
+            self.check()
             self.held = self.held or self._dumps()
         except InvariantViolated as broken:
             violation = self._stopped(broken)
@@ -167,10 +167,10 @@ class _Run:
         except (Exception, SystemExit) as error:
             name = self._raised_by(error)
             if name is None:
-                error.add_note(f"simulated time {self._time()} ns, seed {self.setup.seed!r}")
+                error.add_note(f"simulated time {self.time()} ns, seed {self.setup.seed!r}")
                 raise
             violation = self._stopped(f"{name} ended by itself with {_described(error)}")
-            self.journal.line(name, self._time(), "ends:\n" + "".join(format_exception(error)), {})
+            self.journal.line(name, self.time(), "ends:\n" + "".join(format_exception(error)), {})
             self.nodes[name].stop()
             self.held = {}
         if violation:
@@ -179,7 +179,7 @@ class _Run:
         return Ending(self.held, violation, self._figures())
 
     def _stopped(self, why: object) -> str:
-        return f"{why}; the run was stopped there, at {self._time() / SECOND:.3f} s"
+        return f"{why}; the run was stopped there, at {self.time() / SECOND:.3f} s"
 
     def _raised_by(self, error: BaseException) -> NodeId | None:
         """The node whose core was called when this was raised; None where it is a mistake of
@@ -205,10 +205,10 @@ class _Run:
             elif sim.events - moved[1] > _AT_ONCE:
                 raise InvariantViolated(f"time stands still: again and again {sim.upcoming()}")
             if sim.events >= check_at:
-                self._check()
+                self.check()
                 check_at = sim.events + every
             if sim.events >= status_at:
-                on_status(Status(self._time(), self._view()))
+                on_status(Status(self.time(), self._view()))
                 status_at = sim.events + _STATUS_EVERY
 
     def _obey(self) -> bool:
@@ -242,7 +242,7 @@ class _Run:
         else:
             self.todo.append(None)
 
-    def _time(self) -> Nanos:
+    def time(self) -> Nanos:
         """Nanoseconds since the run's start."""
         return self.sim.now - self.options.warmup
 
@@ -256,7 +256,7 @@ class _Run:
 
     def _woken(self, wake: int, _b: None) -> None:
         if wake == self.wake:
-            self.todo.extend(self.steps.woken(self._time()))
+            self.todo.extend(self.steps.woken(self.time()))
 
     # Clients
 
@@ -319,14 +319,14 @@ class _Run:
         del client.open[op.process]
         if op.type == INFO:
             self._retire(client, op.process)
-        self.todo.extend(self.steps.completed(op, self._time()))
+        self.todo.extend(self.steps.completed(op, self.time()))
 
     def _observed(self, client: Client, op: Op) -> None:
         if client is not self.administrator:
             self._seen(op)
 
     def _seen(self, line: Op) -> None:
-        self.todo.extend(self.steps.observed(line, self._time()))
+        self.todo.extend(self.steps.observed(line, self.time()))
 
     # The administrator, who is no client of the test: nothing of it is recorded
 
@@ -368,11 +368,11 @@ class _Run:
                     return
         except StopIteration as over:
             self.injection = None
-            self._check()
+            self.check()
             self.sim.at(self.sim.now + _FAULT_TAKES, self._injected, over.value)
 
     def _injected(self, op: Op, _b: None) -> None:
-        self.todo.extend(self.steps.completed(op, self._time()))
+        self.todo.extend(self.steps.completed(op, self.time()))
 
     def _carry_out_action(self, action: Action) -> Outcome | None:
         """Carry out an action; returns its outcome, or None where that is known only later."""
@@ -418,12 +418,12 @@ class _Run:
         try:
             stored = node.disk.load()
         except WorldError as error:
-            self.journal.line(node.name, self._time(), "refuses to start:", {"why": error})
+            self.journal.line(node.name, self.time(), "refuses to start:", {"why": error})
             return Outcome(False, f"{node.name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1
         node.ended = False
         rng = stream(self.setup.seed, f"{node.name}/{node.incarnation}")
-        self.journal.line(node.name, self._time(), "start", {"records": len(stored)})
+        self.journal.line(node.name, self.time(), "start", {"records": len(stored)})
         core = node.core = self.setup.system.node(node.name, rng)
         self.sim.begin(node, core.start(stored, self.sim.local(node)))
         return Outcome(True)
@@ -438,7 +438,7 @@ class _Run:
         node.stop()
         self.roles.clear(node.name)
         what = "kill" if torn is None else "crash"
-        self.journal.line(node.name, self._time(), what, {"unsent": unsent, **left})
+        self.journal.line(node.name, self.time(), what, {"unsent": unsent, **left})
         return Outcome(True, "", {"signal": signal, **proof})
 
     def _cannot_write(self, node: Node) -> None:
@@ -447,7 +447,7 @@ class _Run:
         node.stop()
         node.ended = True
         self.roles.clear(node.name)
-        self.journal.line(node.name, self._time(), "ends: no space left on its disk", {})
+        self.journal.line(node.name, self.time(), "ends: no space left on its disk", {})
 
     def _set_clock(self, node: Node, action: ClockFault) -> Outcome:
         clock, now = node.clock or self.true, self.sim.now
@@ -462,7 +462,7 @@ class _Run:
             moved = replace(clock, offset=self.true.offset, delta=0, period=0)
             proof = {"off_ms": abs(moved.read(now) - clock.read(now)) // MS}
         node.clock = moved
-        self.journal.line(node.name, self._time(), "clock", proof)
+        self.journal.line(node.name, self.time(), "clock", proof)
         return Outcome(True, "", proof)
 
     def _touch_disk(self, node: Node, action: DiskFault) -> Outcome:
@@ -483,21 +483,21 @@ class _Run:
         else:
             proof = {"slowed": disk.slowed}
             disk.delay = disk.slowed = 0
-        self.journal.line(node.name, self._time(), type(action).__name__, proof)
+        self.journal.line(node.name, self.time(), type(action).__name__, proof)
         return Outcome(True, "", {name: count for name, count in proof.items() if count})
 
     def _wipe(self, node: Node) -> Outcome:
         gone = {"records": node.disk.clear()}
-        self.journal.line(node.name, self._time(), "wipe", gone)
+        self.journal.line(node.name, self.time(), "wipe", gone)
         return Outcome(True, "", gone)
 
     def _pause(self, node: Node) -> Outcome:
         self.sim.pause(node)
-        self.journal.line(node.name, self._time(), "pause", {})
+        self.journal.line(node.name, self.time(), "pause", {})
         return Outcome(True, "", {"state": "stopped"})
 
     def _resume(self, node: Node) -> Outcome:
-        self.journal.line(node.name, self._time(), "resume", {"waiting": len(node.inbox)})
+        self.journal.line(node.name, self.time(), "resume", {"waiting": len(node.inbox)})
         self.sim.resume(node)
         return Outcome(True)
 
@@ -512,7 +512,7 @@ class _Run:
             self.roles.begins(who.name, note.data["state"])
         elif note.what == "members":
             self.members.note(note.data)
-        self.journal.line(who.name, self._time(), note.what, note.data)
+        self.journal.line(who.name, self.time(), note.what, note.data)
 
     def _view(self) -> View:
         nodes = self.nodes
@@ -526,7 +526,7 @@ class _Run:
             self.ills.now,
         )
 
-    def _check(self) -> None:
+    def check(self) -> None:
         """Check the invariants on every node that is up and does not wait for its disk. What a
         waiting node believes may be lost in a crash, and no other node knows it."""
         self.checked += 1
@@ -547,7 +547,7 @@ class _Run:
         return {
             "messages": sim.messages,
             "events": sim.events,
-            "simulated_end": self._time(),
+            "simulated_end": self.time(),
             "trace_hash": sim.trace_hash(),
             "invariants_checked": self.checked,
             **self._work_done(),

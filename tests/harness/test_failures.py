@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.build import load_plan
 from weaklink.harness.commands.failures import FILE, FailedRuns, remember, saved, told
-from weaklink.harness.commands.shrink import SHRUNK, Smaller
+from weaklink.harness.commands.shrink import Smaller
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Named, Plan, dump_plan
+from weaklink.harness.store import SHRUNK
 
 PLAN = load_plan({"name": "one", "system": "toy", "workload": "register"})
 LOST, STALE = "toy: linearizable: a write is lost", "toy: linearizable: a read is stale"

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from weaklink.harness.contracts.nemesis import Outcome
 from weaklink.harness.sim.cluster import Client, Disk, Endpoint, Network, Node
-from weaklink.harness.sim.driver import SimDriver, _Run
+from weaklink.harness.sim.driver import SimDriver, SimRun
 from weaklink.harness.sim.simulator import Simulator
 from weaklink.harness.testing import driver_conformance as promised
 from weaklink.harness.testing.driver_conformance import Promise, keep
 
 _disturb = Network.disturb
 _mend = Network.mend
-_set_clock = _Run._set_clock
+_set_clock = SimRun._set_clock
 
 
 def _deaf_disturb(self: Network, action: Any) -> None:
@@ -167,46 +167,46 @@ BROKEN: tuple[tuple[str, Callable[..., Any], Promise], ...] = (
     ),
     ("sim.cluster.Endpoint.forget_timers", _keep_timers, promised.old_timers_never_fire),
     (
-        "sim.driver._Run._pause",
+        "sim.driver.SimRun._pause",
         _no_pause,
         promised.a_paused_node_misses_time_and_keeps_its_state,
     ),
     (
-        "sim.driver._Run._resume",
+        "sim.driver.SimRun._resume",
         _forget_inbox,
         promised.a_paused_node_misses_time_and_keeps_its_state,
     ),
-    ("sim.driver._Run._retire", _rehire, promised.an_unknown_outcome_retires_the_process),
+    ("sim.driver.SimRun._retire", _rehire, promised.an_unknown_outcome_retires_the_process),
     ("inject.Roles.clear", _nothing, promised.the_newest_role_wins),
     ("inject.Members.note", _last_said, promised.the_newest_members_are_seen),
-    ("sim.driver._Run._wipe", _wipe_nothing, promised.a_wiped_node_starts_with_nothing),
+    ("sim.driver.SimRun._wipe", _wipe_nothing, promised.a_wiped_node_starts_with_nothing),
     (
-        "sim.driver._Run._observed",
+        "sim.driver.SimRun._observed",
         _observe_all,
         promised.an_administrator_is_waited_for,
     ),
     (
-        "sim.driver._Run._administered",
+        "sim.driver.SimRun._administered",
         _never_dismissed,
         promised.an_administrator_that_is_not_answered_gives_up,
     ),
     (
-        "sim.driver._Run._dumps",
+        "sim.driver.SimRun._dumps",
         lambda self: {},
         promised.what_nodes_held_and_noted_is_kept,
     ),
     (
-        "sim.driver._Run._set_clock",
+        "sim.driver.SimRun._set_clock",
         _still_clock,
         promised.a_clock_that_is_bumped_shows_so_and_can_be_reset,
     ),
     (
-        "sim.driver._Run._set_clock",
+        "sim.driver.SimRun._set_clock",
         _still_clock,
         promised.a_clock_that_strobes_jumps_there_and_back,
     ),
     (
-        "sim.driver._Run._set_clock",
+        "sim.driver.SimRun._set_clock",
         _fast_timers,
         promised.timers_keep_true_time_whatever_a_clock_shows,
     ),
