@@ -29,6 +29,7 @@ from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report import blame
 from weaklink.harness.report.blame import Blame
 from weaklink.harness.report.lanes import core_of, index_calls
+from weaklink.harness.report.markdown import as_block, as_code, as_text
 from weaklink.harness.report.notes import INVARIANTS, planted
 from weaklink.harness.report.page import environment, proof, style
 from weaklink.harness.report.text import why_in_order
@@ -52,7 +53,6 @@ OPERATIONS, FAULTS, SEEN, NOTES = 12, 8, 8, 8  # at most, of each
 BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node before it
 WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
 _WHEN = re.compile(r"\b(?:at|from) (\d+(?:\.\d+)? m?s)\b")
-_MARKUP = re.compile(r"[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]")
 
 
 class NodeState(Struct, frozen=True):
@@ -200,6 +200,11 @@ def tell_shrinking(folder: Path, shrinking: Shrinking) -> None:
     write_json(folder / SHRINKING, shrinking)
     if (folder / JSON).exists():
         _save(folder, decoded(folder / JSON, Brief))
+
+
+def standing_alone(folder: Path) -> str:
+    """A run's brief as Markdown that links to no file, as an issue needs it. Raises UserError."""
+    return _markdown(folder, replace(decoded(folder / JSON, Brief), picture=""), "")
 
 
 def _save(folder: Path, brief: Brief) -> None:
@@ -351,10 +356,10 @@ def _around(lines: Sequence[LogLine], time: Nanos) -> tuple[LogLine, ...]:
 
 
 def _markdown(folder: Path, brief: Brief, name: str) -> str:
-    """The brief as Markdown, whose links to other briefs lead to files of this name. Every value
-    is escaped: it may be a stranger's."""
+    """The brief as Markdown, whose links to other briefs lead to files of this name; without a
+    name it has no links."""
     templates = environment().overlay(autoescape=False, finalize=None)
-    templates.filters |= {"text": _text, "code": _code, "block": _block, "at": at_time}
+    templates.filters |= {"text": as_text, "code": as_code, "block": as_block, "at": at_time}
     templates.filters |= {"nodes": _nodes, "link": quote}
     shrinking, smallest, other = brief.shrinking, "", ""
     if shrinking is not None:
@@ -364,31 +369,11 @@ def _markdown(folder: Path, brief: Brief, name: str) -> str:
     text = templates.get_template("brief.md.j2").render(
         brief=brief,
         smallest=smallest,
+        has_links=bool(name),
         other=other if other and (folder / other).is_file() else "",
         logs="\n".join(f"{at_time(one.time):>9} {one.node}: {one.text}" for one in brief.logs),
     )
     return text.rstrip() + "\n"
-
-
-def _text(value: Any) -> str:
-    """Text on one line, in which nothing is markup.
-
-    >>> print(_text("read_all <b> [1, 2] [a](b) *x*"))
-    read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
-    """
-    text = _MARKUP.sub(r"\\\g<0>", clean(str(value)))
-    return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # or GitHub would call them
-
-
-def _code(value: Any) -> str:
-    """Text on one line, as code."""
-    return f"`{clean(str(value)).replace('`', chr(39))}`"
-
-
-def _block(text: str, language: str = "") -> str:
-    """Lines as code, in a fence that none of them can close."""
-    fence = "`" * max([3, *(len(run) + 1 for run in re.findall("`+", text))])
-    return f"{fence}{language}\n{visible(text).rstrip()}\n{fence}"
 
 
 def _nodes(moment: Moment) -> str:
