@@ -303,10 +303,14 @@ def load_log(path: Path) -> list[Any]:
 
 def remove(folder: RunFolder) -> None:
     """Take the run's folder away, with the links to it."""
+    folder._close()
+    delete(folder.path)
+
+
+def delete(path: Path) -> None:
+    """Take away the folder of a run that is over, with the links to it."""
     import shutil
 
-    folder._close()
-    path = folder.path
     shutil.rmtree(path)
     for link in (path.parent / "latest", *(path.parent.parent / n for n in ("latest", "current"))):
         if link.is_symlink() and not link.exists():

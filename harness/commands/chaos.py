@@ -6,6 +6,7 @@ import secrets
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from itertools import count
@@ -14,6 +15,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness import nights
+from weaklink.harness.causes import morning
 from weaklink.harness.clock import SECOND, Nanos, show
 from weaklink.harness.commands import failures, junit, load, words
 from weaklink.harness.commands.attempt import Hands, attempt, outcome_of, patience
@@ -25,7 +28,6 @@ from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import UserError, WeaklinkError
 from weaklink.harness.explore import ROUNDS, drawn, promising, unpromised
 from weaklink.harness.outcome import (
-    EXIT_OK,
     EXIT_UNKNOWN,
     EXIT_WRONG,
     RunResult,
@@ -36,7 +38,7 @@ from weaklink.harness.progress import LINE_EVERY
 from weaklink.harness.report.words import several
 from weaklink.harness.run import passing
 from weaklink.harness.situations import NOBODY, Situation
-from weaklink.harness.store import load_outcome
+from weaklink.harness.store import ask_inside, folder_name, load_outcome, write_json
 
 SHRINKING = {"sim": 60 * SECOND, "live": 600 * SECOND}  # for one failure, at most
 FIT = {"sim": 0, "live": 20}  # runs into that time, at least: fewer live ones find nothing smaller
@@ -75,14 +77,14 @@ def chaos(
     """Run the plans in turn, each time with a seed nobody has used, until `budget` is spent; the
     exit code over all runs.
 
-    A run begins while time is left, so the last one may end after the budget. Passing runs leave
-    nothing behind but a line in the JUnit file.
+    A run begins while time is left, so the last one may end after the budget. Passing runs are
+    counted, and leave no folder.
     """
     plans = load.load_all(names, flags, to_run=True)
     first = _first_seed(flags)
     campaign = _Campaign(flags, "failures", budget, several(len(plans), "plan"), first)
     fresh = (replace(plans[n % len(plans)], seed=first + n) for n in count())
-    return campaign.run(hands.share(fresh), plans, hands, report)
+    return campaign.run("chaos", hands.share(fresh), plans, hands, report)
 
 
 def explore(
@@ -106,7 +108,7 @@ def explore(
     what = f"drawn from {several(len(plans), 'plan')}"
     campaign = _Campaign(flags, "wrong", budget, what, first)
     fresh = (drawn(plans, seed) for seed in count(first))
-    return campaign.run(hands.share(fresh), plans, hands, report)
+    return campaign.run("explore", hands.share(fresh), plans, hands, report)
 
 
 def _promising(names: Sequence[str], flags: Flags) -> list[Plan]:
@@ -139,13 +141,16 @@ class _Campaign:
         self._under_way: dict[str, Run] = {}  # by their commands
         self._outcomes: list[RunResult] = []
         self._failed: dict[str, FailedRuns] = {}  # by what they are called
-        self._retried: dict[str, list[RunResult]] = {}  # runs of examples, by their failures
+        self._tally = nights.Tally(self._started, self._started)
+        name = f"{folder_name(self._started)}-{secrets.token_hex(3)}.json"
+        self._tally_file = flags.results / nights.NIGHTS / name
         self._to_shrink: list[RunResult] = []
         self._shrinking = 0.0  # seconds set aside for it so far
         self._situations: dict[Situation, int] = {}  # the number of the run that first was in it
 
     def run(
         self,
+        command: str,
         fresh: Iterable[Plan],
         plans: Sequence[Plan],
         hands: Hands,
@@ -155,6 +160,7 @@ class _Campaign:
         if report is not None:
             junit.write(report, [])  # what cannot be written is said now, not when all is over
         results = self._flags.results
+        self._tally.campaigns = [f"{command} {hands.shard}".strip()]
         saved = failures.saved(results, plans) if self._flags.seed is None else ()
         work = self._work(saved, iter(fresh))
         do = partial(_do, results, self._keep)
@@ -165,8 +171,7 @@ class _Campaign:
                     judged = None if isinstance(came, RunResult) else self._judged(piece)
                     self._ran(piece, judged or outcome_of(came, piece.plan, piece.command))
                 elif isinstance(came, Smaller):
-                    self._failed[piece.failure].small = came
-                    self._remember()
+                    self._shrunk(piece.failure, came)
         finally:
             for piece in [*self._under_way.values()]:
                 if judged := self._judged(piece):
@@ -174,6 +179,7 @@ class _Campaign:
             self._remember()
             try:
                 self._say()
+                failures.forget(results, self._tally.ended)
             finally:
                 finish(self._outcomes, results, report, excused=self._excused())
         excused = self._excused()
@@ -186,21 +192,25 @@ class _Campaign:
     def _remember(self) -> None:
         if self._failed:
             failures.remember(self._failed, self._flags.results, self._unseen())
+        self._save_tally()
+
+    def _save_tally(self) -> None:
+        """Write down what is counted so far: the campaign may be killed."""
+        self._tally.ended = datetime.now().astimezone()
+        if self._outcomes:
+            with suppress(OSError, UserError):  # which is said at the end
+                ask_inside(self._flags.results, self._tally_file)
+                self._tally_file.parent.mkdir(parents=True, exist_ok=True)
+                write_json(self._tally_file, self._tally)
 
     def _say(self) -> None:
         """What failed, what did not fail again, and what was seen."""
-        unseen = self._unseen()
-        paragraphs = failures.told(self._failed, unseen)
-        paragraphs += [
-            f"not seen again, in {several(tries, 'run')} of what showed it before: {name}"
-            for name, tries in unseen.items()
-            if name not in self._failed
-        ]
-        paragraphs += [
-            f"not known whether it is still there: {name}"
-            for name in self._retried.keys() - unseen.keys() - self._failed.keys()
-        ]
         if self._outcomes:
+            unsaved = None if self._tally_file.is_file() else self._tally
+            if unsaved:
+                say(f"{self._tally_file} cannot be written: these runs are not counted", err=True)
+            summary = morning(self._flags.results, load.program(), unsaved)
+            paragraphs = failures.told(summary, self._failed, self._tally.retried)
             paragraphs += self._undecided()
             paragraphs += _met(self._situations, len(self._outcomes))
             words.say_all(self._outcomes, paragraphs)
@@ -211,13 +221,9 @@ class _Campaign:
         is_judged = any(outcome.exit != EXIT_UNKNOWN for outcome in self._outcomes)
         return (EXIT_UNKNOWN,) if may_be_unknown and is_judged else ()
 
-    def _unseen(self) -> dict[str, int]:
-        """Earlier failures of which all examples pass now, and in how many runs."""
-        return {
-            name: len(runs)
-            for name, runs in self._retried.items()
-            if all(run.exit == EXIT_OK for run in runs)
-        }
+    def _unseen(self) -> set[str]:
+        """Earlier failures of which all examples pass now."""
+        return {name for name, exits in self._tally.retried.items() if not any(exits)}
 
     def _undecided(self) -> list[str]:
         """Why nobody knows of some runs whether they went wrong; the most frequent reasons."""
@@ -269,10 +275,13 @@ class _Campaign:
         outcome = replace(outcome, situations=frozenset())
         self._outcomes.append(outcome)
         if piece.earlier:
-            self._retried.setdefault(piece.earlier, []).append(outcome)
+            self._tally.retried.setdefault(piece.earlier, []).append(outcome.exit)
+        is_failure = outcome.failure in self._failed or outcome.exit not in passing(self._keep)
+        began, folder = datetime.fromisoformat(outcome.started), self._left(outcome.folder)
+        self._tally.count(outcome, began, folder, outcome.failure if is_failure else "")
         if outcome.failure in self._failed:
             self._failed[outcome.failure].runs.append(outcome)
-        elif outcome.exit not in passing(self._keep):
+        elif is_failure:
             self._failed[outcome.failure] = FailedRuns(piece.plan, [outcome])
             self._remember()
             if outcome.exit == EXIT_WRONG and outcome.folder and not piece.is_smallest:
@@ -280,8 +289,25 @@ class _Campaign:
             words.say_run(outcome, piece.plan)
         if time.monotonic() - self._said > LINE_EVERY:
             self._said = time.monotonic()
+            self._save_tally()
             tally = words.count([one.exit for one in self._outcomes])
             say(f"runs so far: {tally}", err=True)
+
+    def _shrunk(self, failure: str, small: Smaller) -> None:
+        """From now on the smaller plan shows this failure. Its runs are not counted."""
+        self._failed[failure].small = small
+        folder = self._left(small.outcome.folder)
+        if small.shown:
+            seen, run = self._tally.seen[failure], small.outcome
+            seen.headline, seen.command, seen.folder = run.headline, run.command, folder
+        self._remember()
+
+    def _left(self, folder: Path | None) -> str:
+        """Note that this campaign has left a folder; its way from the results."""
+        if folder is None:
+            return ""
+        self._tally.folders.append(f"{folder.parent.name}/{folder.name}")
+        return self._tally.folders[-1]
 
 
 def _do(results: Path, keep: str, piece: Run | Shrink) -> RunResult | Smaller | None:

@@ -1,5 +1,5 @@
-"""Failures by what they are called, over plans, seeds and nights: results/failures.json remembers
-them."""
+"""What campaigns remember of failures in results/failures.json, what they say of them, and what
+they forget."""
 
 from __future__ import annotations
 
@@ -7,54 +7,42 @@ import fcntl
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from weaklink.harness import nights
 from weaklink.harness.build import load_plan
+from weaklink.harness.causes import (
+    FAILURES,
+    FORGOTTEN,
+    NOT_TRIED,
+    Example,
+    Failure,
+    Morning,
+    morning,
+)
 from weaklink.harness.commands.shrink import SHRUNK, Smaller
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import PlanError, UserError
 from weaklink.harness.explore import VARIED, takes_any_nodes
 from weaklink.harness.outcome import EXIT_UNKNOWN, RunResult
 from weaklink.harness.plan.model import Plan
-from weaklink.harness.report.words import several
-from weaklink.harness.store import PLAN, decoded, write_json
+from weaklink.harness.store import PLAN, ask_inside, decoded, delete, write_json
 
-FILE = "failures.json"
 KEPT = 5  # examples of a failure
-
-
-class Example(Struct):
-    """A plan that showed a failure (from the folder of results), and whether it `is_smallest`."""
-
-    plan: str
-    is_smallest: bool = False
-
-
-class Failure(Struct):
-    """What is known of a failure: when it was first and last seen, how often, its system,
-    a `link` that somebody may add, such as to an issue, and `examples`, the smaller
-    first: bugs may look alike, so that of one that was mended is kept beside that of the next."""
-
-    first: str
-    last: str
-    count: int
-    system: str
-    link: str = ""
-    examples: list[Example] = []
+FRESH = timedelta(days=7)  # for which all runs of a campaign are kept
 
 
 class FailedRuns(Struct):
     """Runs that failed alike, of which so many are `counted` in what is remembered, the plan of the
-    first, what that was made smaller to, and what was known `before` this campaign."""
+    first, and what that was made smaller to."""
 
     plan: Plan
     runs: list[RunResult]
     small: Smaller | None = None
-    before: Failure | None = None
     counted: int = 0
 
 
@@ -68,7 +56,7 @@ class Saved(NamedTuple):
 
 def saved(results: Path, plans: Sequence[Plan]) -> Iterator[Saved]:
     """Examples of the earlier failures of what these plans test, those seen last first."""
-    known = _load(results / FILE).items()
+    known = _load(results / FAILURES).items()
     for name, failure in sorted(known, key=lambda item: item[1].last, reverse=True):
         if failure.system in {plan.system.name for plan in plans}:
             for example in failure.examples:
@@ -112,13 +100,11 @@ def remember(failed: Mapping[str, FailedRuns], results: Path, unseen: Collection
     try:
         results.mkdir(parents=True, exist_ok=True)
         with _alone(results):
-            known = _load(results / FILE)
+            known = _load(results / FAILURES)
             for name, one in failed.items():
-                if not one.counted:
-                    one.before = known.get(name)
                 known[name] = _now(one, known.get(name), results, is_unseen=name in unseen)
                 one.counted = len(one.runs)
-            write_json(results / FILE, known)
+            write_json(results / FAILURES, known)
     except (OSError, UserError) as error:
         say(f"failures cannot be remembered: {error}", err=True)
 
@@ -139,15 +125,10 @@ def _now(one: FailedRuns, known: Failure | None, results: Path, *, is_unseen: bo
     first, last, new = one.runs[0], one.runs[-1], len(one.runs) - one.counted
     now = Failure(first.started, last.started, new, one.plan.system.name)
     if known:
-        now.first, now.count, now.link = known.first, known.count + new, known.link
+        now.first, now.count, now.link = known.first or now.first, known.count + new, known.link
     kept = [old for old in known.examples if (results / old.plan).is_file()] if known else []
     now.examples = _examples(one, kept, results, is_unseen=is_unseen)
     return now
-
-
-def _smaller(one: FailedRuns) -> Smaller | None:
-    """The smaller plan, if it fails in a new process, too."""
-    return one.small if one.small and one.small.shown else None
 
 
 def _examples(
@@ -155,7 +136,8 @@ def _examples(
 ) -> list[Example]:
     """Those that are `kept`, with a new one where there is a smaller plan, or where none of them
     would be tried or shows the failure any more."""
-    first, small = one.runs[0], _smaller(one)
+    first = one.runs[0]
+    small = one.small if one.small and one.small.shown else None  # it fails in a new process, too
     tried = next((old for old in kept if results / old.plan == one.plan.path), None)
     if small:
         path = small.plan.path
@@ -178,25 +160,53 @@ def _has_one(one: FailedRuns, kept: Sequence[Example], results: Path) -> bool:
     return any(plan and _is_asked_for(plan, [one.plan]) for plan in plans)
 
 
-def told(failed: Mapping[str, FailedRuns], unseen: Collection[str] = ()) -> list[str]:
-    """A paragraph for each failure, those first that nobody has seen before, and the frequent."""
+def told(summary: Morning, failed: Mapping[str, FailedRuns], tried: Collection[str]) -> list[str]:
+    """A paragraph for each cause that a campaign saw, or of which it `tried` an example, and for
+    each whose state has changed this night; in the order and the words of the morning's page."""
     paragraphs = []
-    order = sorted(failed, key=lambda name: (bool(failed[name].before), -len(failed[name].runs)))
-    for name in order:
-        one = failed[name]
-        runs, before, small = one.runs, one.before, _smaller(one)
-        example = small.outcome if small else runs[0]
-        age = "new"
-        if before:
-            age = f"since {before.first[:10]}, {before.count + len(runs)} times in all"
-        lines = [f"{name}: {several(len(runs), 'run')}, {age}", f"  again    {example.command}"]
-        lines += [f"  folder   {example.folder}"] if example.folder else []
-        lines += [f"  smaller  {one.small.gain}"] if one.small else []
-        if name in unseen:
-            lines += ["  earlier  what showed it before passes now: this may be another bug"]
-        lines += [f"  see      {before.link}"] if before and before.link else []
-        paragraphs.append("\n".join(lines))
+    for cause in summary.causes:
+        one, states = failed.get(cause.name), [mark.state for mark in cause.marks[-2:]]
+        is_news = not cause.marks[-1].runs and cause.state not in (states[0], NOT_TRIED)
+        if not (one or is_news or cause.name in tried):
+            continue
+        lines = {"cause": cause.name, "so far": cause.story}
+        if one:
+            lines |= {"again": cause.command, "folder": str(cause.folder or "")}
+            lines |= {"smaller": one.small.gain if one.small else ""}
+        lines["see"] = cause.link
+        details = (f"  {label:<8} {text}" for label, text in lines.items() if text)
+        paragraphs.append("\n".join([f"{cause.state}: {cause.headline}", *details]))
     return paragraphs
+
+
+def forget(results: Path, now: datetime) -> None:
+    """Keep a folder of results from growing night after night. The runs that campaigns left are
+    deleted once they are no longer FRESH, but for those that show a cause or hold an example.
+    Failures and tallies are FORGOTTEN later. Runs that were made by other commands stay."""
+    try:
+        ask_inside(results, results / nights.NIGHTS)
+        tallies = nights.tallies(results)
+        old = {path: one for path, one in tallies.items() if now - one.ended > FRESH}
+        if not old:
+            return
+        with _alone(results):
+            known = _load(results / FAILURES)
+            for name, failure in [*known.items()]:
+                if now - (nights.moment(failure.last) or now) > FORGOTTEN:
+                    del known[name]
+            write_json(results / FAILURES, known)
+            summary = morning(results)
+            needed = {cause.folder for cause in summary.causes}
+            needed |= {(results / e.plan).parent for one in known.values() for e in one.examples}
+            there = {run.folder for run in summary.runs}  # a tally may name anything
+            for path, tally in old.items():
+                left = {results / folder for folder in there.intersection(tally.folders)}
+                for folder in left - needed:
+                    delete(folder)
+                if now - tally.ended > FORGOTTEN and not left & needed:
+                    path.unlink()
+    except (OSError, UserError) as error:
+        say(f"old results cannot be deleted: {error}", err=True)
 
 
 def _load(path: Path) -> dict[str, Failure]:

@@ -135,19 +135,19 @@ def finish(
     excused: Collection[int] = (),
 ) -> None:
     """Write the JUnit file, in which runs of `excused` exit codes do not fail, and
-    results/index.html where anything was kept."""
+    results/index.html."""
     if report is not None:
         junit.write(report, outcomes, excused)
-    if any(outcome.folder for outcome in outcomes):
+    if outcomes:
         write_index(results)
 
 
 def write_index(results: Path) -> None:
-    """Write results/index.html; a list that cannot be drawn is no reason to fail."""
+    """Write results/index.html; a page that cannot be drawn is no reason to fail."""
     from weaklink.harness import report
 
     try:
-        report.index(results)
+        report.index(results, load.program())
     except Exception as error:
         say(f"{results}/index.html could not be written: {error}", err=True)
 

@@ -31,7 +31,7 @@ from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report.words import several
 from weaklink.harness.run import run_plan
 from weaklink.harness.shrink import explicit, shrunk, with_fewer_choices
-from weaklink.harness.store import CHOICES, contents, load_run, write_whole
+from weaklink.harness.store import CHOICES, contents, delete, load_run, write_whole
 
 SHRUNK = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
 LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
@@ -172,6 +172,8 @@ def _ran(small: Plan, again: str, results: Path, tries: _Tries) -> tuple[RunResu
         if shown:
             shown += tries.shows(small)
         else:
+            if outcome.folder:
+                delete(outcome.folder)
             outcome = do(small)
             shown = int(tries.is_shown(outcome))
     return outcome, shown

@@ -42,7 +42,7 @@ MOST_CLIENTS, MOST_NODES, MOST_RUNS = 10_000, 100, 1_000_000
 SLOWEST = 0.0001  # operations a second
 LONGEST = 80  # letters of a name
 # Folders and links of results/ that a plan's own folder must not be.
-RESERVED = ("current", "latest", "index.html", "README.md")
+RESERVED = ("current", "latest", "nights", "index.html", "runs.html", "failures.json", "README.md")
 
 
 class _Invalid(Exception):

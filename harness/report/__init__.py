@@ -1,4 +1,4 @@
-"""What a person looks at after a run: report.html, its pictures, and the list of all runs."""
+"""What a person looks at after a run: report.html, its pictures, and the page of all runs."""
 
 from __future__ import annotations
 
@@ -81,8 +81,9 @@ def first_picture(folder: Path) -> Path | None:
     return pictures[0] if pictures else None
 
 
-def index(results: Path) -> Path:
-    """Write results/index.html from the run folders' results.json; returns its path."""
+def index(results: Path, program: str = "weaklink") -> Path:
+    """Write results/index.html and runs.html; returns the path of the first. The commands on it
+    begin with `program`."""
     from weaklink.harness.report import catalogue
 
-    return catalogue.write(results)
+    return catalogue.write(results, program)

@@ -1,162 +1,129 @@
-"""results/index.html: every run with its verdict, newest first, and the picture of its anomaly."""
+"""results/index.html, the page for the morning: causes first, then the nights side by side. Beside
+it, runs.html lists every run that has a folder."""
 
 from __future__ import annotations
 
 import os
-import re
+from collections import Counter
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
 from msgspec import Struct
 
-from weaklink.harness.error import UserError
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, OUTCOMES
-from weaklink.harness.report.notes import INVARIANTS
-from weaklink.harness.report.page import HOUSEKEEPING, environment, style
+from weaklink.harness.causes import (
+    BACK,
+    GONE,
+    NEW,
+    NOT_SEEN,
+    NOT_TRIED,
+    STATES,
+    STILL,
+    Cause,
+    Morning,
+    day,
+    morning,
+)
+from weaklink.harness.nights import Kept
+from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_WRONG, OUTCOMES
+from weaklink.harness.report.page import environment, style
 from weaklink.harness.report.words import clean, several
-from weaklink.harness.store import ask_inside, decoded, write_whole
+from weaklink.harness.store import ask_inside, write_whole
 
-_STAMP = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(.*)")
-_TONES = {  # and rank for sorting
-    EXIT_OK: ("good", 0),
-    EXIT_WRONG: ("bad", 3),
-    EXIT_UNKNOWN: ("unsure", 2),
-    EXIT_BROKEN: ("bad", 4),
+NIGHTS = 14  # that stand side by side
+ROWS = 200  # of runs, that a browser lays out at first
+
+_TONES = {EXIT_OK: "good", EXIT_WRONG: "bad", EXIT_BROKEN: "bad"}
+_MEANING = {
+    NEW: "The last night was the first to see these.",
+    BACK: "These were gone, and the last night saw them again.",
+    STILL: "Earlier nights saw these, and so did the last.",
+    NOT_SEEN: "The last night did not see these, but it may have missed them.",
+    NOT_TRIED: "The last night says nothing about these.",
+    GONE: "These would have shown up by now.",
 }
-_SIGNS = ("results.json", "history.jsonl", "plan.yaml")  # one of them makes a folder a run
-_UNFINISHED = ("unsure", 1)
 
 
-class Run(Struct, frozen=True):
-    """One row. `folder`, `link` and `thumb` are relative to the page; the last two may be ""."""
+class Row(Struct, frozen=True):
+    """A run in the list. `link` leads to its report, or to its folder where it has none."""
 
-    folder: str
-    plan: str
-    title: str
-    started: str
     when: str
+    plan: str
     outcome: str
     tone: str
-    rank: int
-    cause: str
-    verdicts: tuple[tuple[str, str], ...]
+    headline: str
     seed: str
     driver: str
-    duration: float
     took: str
-    ops: int
-    ops_shown: str
+    ops: str
     link: str
-    thumb: str
 
 
-def write(results: Path) -> Path:
-    """Write index.html from what the run folders say of themselves; returns its path. A folder
-    that is half written is listed as unfinished. Raises UserError where the page is a link that
+def write(results: Path, program: str) -> Path:
+    """Write both pages; returns the path of index.html. Raises UserError where one is a link that
     leads out of `results`."""
     from markupsafe import Markup
 
-    path = results / "index.html"
-    ask_inside(results, path)
-    runs = sorted(find(results), key=lambda run: (run.started, run.plan), reverse=True)
-    failed = sum(run.tone == "bad" for run in runs)
-    plans = {run.plan for run in runs}
-    of = f"{several(len(runs), 'run')} of {several(len(plans), 'plan')}"
-    page = environment().get_template("index.html.j2")
-    text = page.render(style=Markup(style()), runs=runs, summary=f"{of}, {failed} not as expected.")
+    index, runs = results / "index.html", results / "runs.html"
+    ask_inside(results, index, runs)
+    summary = morning(results, program)
+    templates, sheet = environment(), Markup(style())
+    templates.filters |= {"day": day, "several": several, "href": partial(_href, results)}
+    groups = {state: [c for c in summary.causes if c.state == state] for state in STATES}
     results.mkdir(parents=True, exist_ok=True)
-    write_whole(path, text)
-    return path
+    page = templates.get_template("index.html.j2").render(
+        style=sheet,
+        title=title(summary),
+        groups={state: causes for state, causes in groups.items() if causes},
+        meaning=_MEANING,
+        causes=summary.causes,
+        nights=summary.nights[-NIGHTS:][::-1],
+        earlier=max(0, len(summary.nights) - NIGHTS),
+        kept=len(summary.runs),
+        address=_address,
+    )
+    write_whole(index, page)
+    rows = [_row(results, run) for run in reversed(summary.runs)]
+    page = templates.get_template("runs.html.j2").render(style=sheet, rows=rows, at_first=ROWS)
+    write_whole(runs, page)
+    return index
 
 
-def find(results: Path) -> list[Run]:
-    """The runs under results/<plan>/<start time>/, links and other files left out."""
-    return [
-        _run(results, folder)
-        for plan in _folders(results)
-        for folder in _folders(plan)
-        if any((folder / sign).exists() for sign in _SIGNS)
-    ]
+def title(summary: Morning) -> str:
+    """All of a morning in one line: "1 new, 3 still there, 1 gone"."""
+    if not summary.nights:
+        return "No run yet"
+    counts = Counter(cause.state for cause in summary.causes)
+    parts = [f"{counts[state]:,} {state}" for state in STATES if counts[state]]
+    if counts[NEW] or counts[BACK]:
+        return ", ".join(parts)
+    if parts:
+        return f"Nothing new: {', '.join(parts)}"
+    last = summary.nights[-1]
+    return "Nothing failed" if last.passed else "No run passed"
 
 
-def _folders(folder: Path) -> list[Path]:
-    """The folders in a folder, by name; none where we may not look into it."""
-    if not (folder.is_dir() and os.access(folder, os.R_OK | os.X_OK)):
-        return []
-    return sorted(path for path in folder.iterdir() if path.is_dir() and not path.is_symlink())
-
-
-class _Check(Struct):
-    verdict: str
-    expected: str = ""
-    cause: str | None = None
-
-
-class _Told(Struct):
-    """What the list shows of results.json."""
-
-    plan: str = ""
-    title: str = ""
-    started: str = ""
-    seed: int | str = ""
-    driver: str = ""
-    duration_s: float = 0.0
-    ops: int = 0
-    exit: int = -1  # unfinished, or no longer ours
-    results: dict[str, _Check] = {}
-    notes: list[str] = []
-
-
-def _run(results: Path, folder: Path) -> Run:
-    told, why = _read(folder / "results.json")
-    tone, rank = _TONES.get(told.exit, _UNFINISHED)
-    causes = [
-        check.cause
-        for name, check in sorted(told.results.items(), key=lambda one: one[0] != INVARIANTS)
-        if check.verdict != check.expected and check.cause
-    ]
-    if told.exit == EXIT_BROKEN:
-        causes += [note.partition("\n")[0] for note in told.notes[:1]]
-    verdicts = [(clean(name), clean(check.verdict)) for name, check in told.results.items()]
-    started = _started(folder.name) or clean(told.started).replace("T", " ")
-    is_over = (folder / "results.json").exists() and not why
-    return Run(
-        folder=folder.relative_to(results).as_posix(),
-        plan=clean(told.plan) or folder.parent.name,
-        title=clean(told.title),
-        started=started,
-        when=started[:19],
-        outcome=OUTCOMES.get(told.exit, "unfinished"),
-        tone=tone,
-        rank=rank,
-        cause=clean(next(iter(causes), why)),
-        verdicts=tuple(v for v in verdicts if v[0] not in HOUSEKEEPING or v[1] != "valid"),
-        seed=clean(str(told.seed)),
-        driver=clean(told.driver),
-        duration=told.duration_s,
-        took=f"{told.duration_s:.1f} s" if is_over else "",
-        ops=told.ops,
-        ops_shown=f"{told.ops:,}" if is_over else "",
-        link=_relative(results, folder / "report.html"),
-        thumb=next((_relative(results, p) for p in sorted(folder.glob("anomalies/*.png"))), ""),
+def _row(results: Path, run: Kept) -> Row:
+    is_over = run.exit in OUTCOMES
+    has_report = os.path.exists(f"{results}/{run.folder}/report.html")
+    return Row(
+        when=f"{run.began:%Y-%m-%d %H:%M:%S}",
+        plan=clean(run.plan),
+        outcome=OUTCOMES.get(run.exit, "unfinished"),
+        tone=_TONES.get(run.exit, "unsure"),
+        headline=clean(run.headline or run.trouble),
+        seed=clean(str(run.seed)),
+        driver=clean(run.driver),
+        took=f"{run.duration_s:.1f} s" if is_over else "",
+        ops=f"{run.ops:,}" if is_over else "",
+        link=quote(os.fsencode(f"{run.folder}/{'report.html' * has_report}")),
     )
 
 
-def _started(name: str) -> str:
-    """The time in a folder's name, 20260722T101010.123+0000, as people write it; or ""."""
-    match = _STAMP.match(name)
-    return "{}-{}-{} {}:{}:{}{}".format(*match.groups()) if match else ""
+def _href(results: Path, path: Path) -> str:
+    return quote(os.fsencode(path.relative_to(results)))
 
 
-def _read(path: Path) -> tuple[_Told, str]:
-    """What the file says, and why it says nothing, where it is there and cannot be read."""
-    if not path.exists():
-        return _Told(), ""
-    try:
-        return decoded(path, _Told), ""
-    except UserError as error:
-        return _Told(), str(error)
-
-
-def _relative(results: Path, path: Path) -> str:
-    return quote(path.relative_to(results).as_posix()) if path.exists() else ""
+def _address(cause: Cause) -> str:
+    """A cause's link, if it leads to a page on the web: a stranger's could run a script."""
+    return cause.link if cause.link.startswith(("https://", "http://")) else ""

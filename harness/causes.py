@@ -1,0 +1,259 @@
+"""What went wrong in a folder of results, cause by cause: what is new, still there, or gone."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from msgspec import Struct
+
+from weaklink.harness import nights
+from weaklink.harness.error import UserError
+from weaklink.harness.nights import Kept, Seen, Tally
+from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
+from weaklink.harness.report import first_picture
+from weaklink.harness.report.words import clean, several
+from weaklink.harness.store import decoded
+
+FAILURES = "failures.json"
+
+NEW, BACK, STILL = "new", "back", "still there"  # the last night saw it
+NOT_SEEN, NOT_TRIED, GONE = "not seen", "not tried", "gone"
+STATES = (NEW, BACK, STILL, NOT_SEEN, NOT_TRIED, GONE)
+
+DUE = 3  # times that a cause should have shown since it was last seen, for it to be gone
+FORGOTTEN = timedelta(days=90)  # after it was last seen
+
+_OURS = re.compile(r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|explore|replay|maelstrom) .*)")
+
+
+class Example(Struct):
+    """A plan that showed a failure (from the folder of results), and whether it `is_smallest`."""
+
+    plan: str
+    is_smallest: bool = False
+
+
+class Failure(Struct):
+    """What failures.json knows of a failure: when campaigns first and last saw it, how often, its
+    system, a `link` that somebody may add, such as to an issue, and `examples`, the smaller
+    first: bugs may look alike, so that of one that was mended is kept beside that of the next."""
+
+    first: str = ""
+    last: str = ""
+    count: int = 0
+    system: str = ""
+    link: str = ""
+    examples: list[Example] = []
+
+
+class Night(Struct, frozen=True):
+    """The runs of a night, and what came of them. `broken` ones did not get to a verdict."""
+
+    began: datetime
+    ended: datetime
+    runs: int
+    passed: int
+    failed: int
+    unknown: int
+    broken: int
+
+
+class Mark(Struct, frozen=True):
+    """A cause after one night: its state, which is "" until it is first seen, and how many `runs`
+    of that night showed it."""
+
+    state: str
+    runs: int
+
+
+class Cause(Struct, frozen=True):
+    """All failures of one `name`. `state` is one of STATES, and `story` says in a few sentences how
+    often it was seen, since when, and why it has that state. `exit` is that of its runs: 1, or 2 or
+    255 where they got no verdict. `runs` counts them over all nights, and `marks` night by night.
+
+    `headline`, `command` and the paths are of one run: that of its smallest plan, if it has one.
+    The paths begin with the folder of results, and are None where there is no such file. `picture`
+    is a PNG. `link` is the address that failures.json has for it, or ""."""
+
+    name: str
+    state: str
+    headline: str
+    story: str
+    exit: int
+    since: datetime
+    last: datetime
+    runs: int
+    marks: tuple[Mark, ...]
+    command: str
+    folder: Path | None
+    picture: Path | None
+    report: Path | None
+    brief: Path | None
+    link: str
+
+
+class Morning(Struct, frozen=True):
+    """The `causes` in the order of STATES, the frequent first; the `nights`, oldest first; and the
+    `runs` that have a folder, oldest first."""
+
+    causes: tuple[Cause, ...]
+    nights: tuple[Night, ...]
+    runs: tuple[Kept, ...]
+
+
+def morning(results: Path, program: str = "weaklink", unsaved: Tally | None = None) -> Morning:
+    """What is to be said of a folder of results. It only reads, and passes over what cannot be
+    read. Commands begin with `program`. An `unsaved` tally is counted with those in the folder."""
+    runs = nights.kept(results)
+    campaigns = [*nights.tallies(results).values(), *([unsaved] if unsaved else [])]
+    tallies = nights.nights(campaigns, runs)
+    known: dict[str, Failure] = {}
+    with suppress(UserError):
+        known = decoded(results / FAILURES, dict[str, Failure])
+    folders = {run.folder: results / run.folder for run in runs if run.exit}
+    names = {
+        name: None
+        for night in tallies
+        for name, seen in night.seen.items()
+        if tallies[-1].ended - seen.last < FORGOTTEN
+    }
+    causes = [_cause(name, tallies, known.get(name, Failure()), folders, program) for name in names]
+    causes.sort(key=lambda c: (STATES.index(c.state), c.exit != EXIT_WRONG, -c.runs, c.name))
+    return Morning(tuple(causes), tuple(map(_night, tallies)), tuple(runs))
+
+
+def day(moment: datetime) -> str:
+    """A moment as the page and the terminal say it.
+
+    >>> day(datetime(2027, 1, 5, 2, 30))
+    '5 Jan, 02:30'
+    """
+    return f"{moment.day} {moment:%b, %H:%M}"
+
+
+class _Course:
+    """A cause from night to night, and the evidence for its state.
+
+    Only a run that passes says that a cause is not there: another failure may hide it."""
+
+    def __init__(self, name: str, *, is_known: bool) -> None:
+        self.name, self.state = name, STILL if is_known else ""
+        self.failed: Counter[str] = Counter()  # runs, by setting
+        self.passed: Counter[str] = Counter()  # until it was last seen
+        self.since: Counter[str] = Counter()  # runs that passed after that
+
+    def after(self, night: Tally) -> Mark:
+        """Take in a night. The first is one that saw it."""
+        retried = night.retried.get(self.name, [])
+        if seen := night.seen.get(self.name):
+            if self.state != GONE:  # what passed while it was mended does not make it rare
+                self.passed += self.since
+            self.since.clear()
+            self.failed.update(seen.settings)
+            self.passed.update({name: night.passed.get(name, 0) for name in self.failed})
+            self.state = {"": NEW, GONE: BACK}.get(self.state, STILL)
+            return Mark(self.state, seen.runs)
+        passed = {name: night.passed.get(name, 0) for name in self.failed}
+        self.since.update(passed)
+        if self.state == GONE or (self.due() >= DUE and not any(retried)):
+            self.state = GONE
+        else:
+            self.state = NOT_SEEN if retried or any(passed.values()) else NOT_TRIED
+        return Mark(self.state, 0)
+
+    def due(self) -> float:
+        """How often it would have shown since it was last seen, if it were as frequent as ever."""
+        return sum(
+            self.since[name] * failed / (failed + self.passed[name])
+            for name, failed in (+self.failed).items()
+        )
+
+
+def _cause(
+    name: str, tallies: Sequence[Tally], known: Failure, folders: Mapping[str, Path], program: str
+) -> Cause:
+    sightings = [night.seen[name] for night in tallies if name in night.seen]
+    start = next(place for place, night in enumerate(tallies) if name in night.seen)
+    since = min(sightings[0].first, nights.moment(known.first) or sightings[0].first)
+    course = _Course(name, is_known=since < tallies[start].began)
+    marks = [Mark("", 0)] * start + [course.after(night) for night in tallies[start:]]
+    runs = max(known.count, sum(seen.runs for seen in sightings))  # old tallies are deleted
+    shown = next((seen for seen in sightings[::-1] if seen.folder in folders), sightings[-1])
+    folder = folders.get(shown.folder)
+    picture = first_picture(folder) if folder else None
+    return Cause(
+        name=name,
+        state=course.state,
+        headline=clean(shown.headline or name),
+        story=" ".join(_story(course, tallies[-1], sightings, since, runs)),
+        exit=shown.exit,
+        since=since,
+        last=sightings[-1].last,
+        runs=runs,
+        marks=tuple(marks),
+        command=_command(shown.command, folder, program),
+        folder=folder,
+        picture=picture.with_suffix(".png") if picture else None,
+        report=_file(folder, "report.html"),
+        brief=_file(folder, "brief.md"),
+        link=known.link,
+    )
+
+
+def _story(
+    course: _Course, night: Tally, sightings: Sequence[Seen], since: datetime, runs: int
+) -> list[str]:
+    """The sentences that say why a cause has its state after the last `night`."""
+    seen, retried = sightings[-1], night.retried.get(course.name, [])
+    is_mended = bool(retried) and not any(retried)
+    if course.state in (NEW, BACK, STILL):
+        now = f"Seen in {several(seen.runs, 'run')}"
+        story = [f"{now}, first on {day(since)}."]
+        if course.state != NEW:
+            story = [f"{now}, and in {runs:,} altogether since {day(since)}."]
+        if course.state == BACK:
+            story.append(f"It had been gone since {day(sightings[-2].last)}.")
+        if is_mended:
+            story.append("The plan that showed it before passes now, so this may be another bug.")
+        return story
+    story = [f"Seen in {several(runs, 'run')}, last on {day(seen.last)}."]
+    if course.state == NOT_TRIED:
+        is_run = any(name in night.passed for name in course.failed)
+        plans = "the plans that showed it"
+        return [*story, f"No run of {plans} passed." if is_run else f"None of {plans} was run."]
+    failed, passed = course.failed.total(), course.since.total()
+    if passed:
+        before = f"{failed:,} in {failed + course.passed.total():,} had failed"
+        story.append(f"Since then {several(passed, 'run')} of its plans passed, where {before}.")
+    if retried:
+        how = "passes now" if is_mended else "now fails in another way, or gets no verdict"
+        story.append(f"The plan that showed it {how}.")
+    if course.state == NOT_SEEN and course.due() < DUE:
+        story.append("That is too few runs to call it gone.")
+    return story
+
+
+def _command(kept: str, folder: Path | None, program: str) -> str:
+    """A command that shows a run again. The one that is `kept` may be a stranger's, so it is only
+    passed on if it calls Weaklink and does nothing else."""
+    with suppress(ValueError):
+        if (ours := _OURS.fullmatch(kept)) and shlex.join(shlex.split(kept)) == kept:
+            return f"{ours[1]}{shlex.quote(program)}{ours[2]}"
+    return shlex.join([program, "replay", str(folder)]) if folder else ""
+
+
+def _file(folder: Path | None, name: str) -> Path | None:
+    return folder / name if folder and (folder / name).is_file() else None
+
+
+def _night(tally: Tally) -> Night:
+    codes = (EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_BROKEN)
+    passed, failed, unknown, broken = (tally.exits.get(code, 0) for code in codes)
+    runs = sum(tally.exits.values())
+    return Night(tally.began, tally.ended, runs, passed, failed, unknown, broken)
