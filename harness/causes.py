@@ -169,10 +169,7 @@ class _Course:
 
     def due(self) -> float:
         """How often it would have shown since it was last seen, if it were as frequent as ever."""
-        return sum(
-            self.since[name] * failed / (failed + self.passed[name])
-            for name, failed in (+self.failed).items()
-        )
+        return sum(_due(n, self.passed[name], self.since[name]) for name, n in self.failed.items())
 
 
 def _cause(
@@ -191,7 +188,7 @@ def _cause(
         name=name,
         state=course.state,
         headline=clean(shown.headline or name),
-        story=" ".join(_story(course, tallies[-1], sightings, since, runs)),
+        story=" ".join(_story(course, tallies, since, runs)),
         exit=shown.exit,
         since=since,
         last=sightings[-1].last,
@@ -206,10 +203,10 @@ def _cause(
     )
 
 
-def _story(
-    course: _Course, night: Tally, sightings: Sequence[Seen], since: datetime, runs: int
-) -> list[str]:
-    """The sentences that say why a cause has its state after the last `night`."""
+def _story(course: _Course, tallies: Sequence[Tally], since: datetime, runs: int) -> list[str]:
+    """The sentences that say why a cause has its state."""
+    sightings = [night.seen[course.name] for night in tallies if course.name in night.seen]
+    night = tallies[-1]
     seen, retried = sightings[-1], night.retried.get(course.name, [])
     is_mended = bool(retried) and not any(retried)
     if course.state in (NEW, BACK, STILL):
@@ -221,6 +218,8 @@ def _story(
             story.append(f"It had been gone since {day(sightings[-2].last)}.")
         if is_mended:
             story.append("The plan that showed it before passes now, so this may be another bug.")
+        elif course.state == STILL and (plans := _spread(sightings, tallies)):
+            story.append(f"It is new in {plans}, which used to pass, so this may be another bug.")
         return story
     story = [f"Seen in {several(runs, 'run')}, last on {day(seen.last)}."]
     if course.state == NOT_TRIED:
@@ -237,6 +236,26 @@ def _story(
     if course.state == NOT_SEEN and course.due() < DUE:
         story.append("That is too few runs to call it gone.")
     return story
+
+
+def _spread(sightings: Sequence[Seen], tallies: Sequence[Tally]) -> str:
+    """The plans that show a cause for the first time, though they have passed so often that it was
+    DUE. Two bugs can have one symptom."""
+    *before, seen = sightings
+    *earlier, last = tallies
+    return ", ".join(
+        name.partition(" ")[0]
+        for name, failed in seen.settings.items()
+        if before and not any(name in other.settings for other in before)
+        if _due(failed, last.passed.get(name, 0), sum(n.passed.get(name, 0) for n in earlier))
+        >= DUE
+    )
+
+
+def _due(failed: int, passed: int, runs: int) -> float:
+    """In how many of these `runs` a cause would show, at the rate of those that failed and
+    passed."""
+    return runs * failed / max(1, failed + passed)
 
 
 def _command(kept: str, folder: Path | None, program: str) -> str:

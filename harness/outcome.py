@@ -12,6 +12,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Result
+from weaklink.harness.reason import reason
 from weaklink.harness.situations import Situation
 
 EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_USAGE, EXIT_BROKEN = 0, 1, 2, 254, 255
@@ -28,22 +29,8 @@ _ACROSS = (EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_USAGE, EXIT_BROKEN)
 
 FIXED = frozenset({"faults"})  # checkers whose expectation no plan can change
 OF_THE_END = frozenset({"convergence", "availability"})  # checkers of runs that went on to theirs
+_OF_THE_CODE = ("invariants", "nodes")  # checkers whose causes are in the words of the system
 
-# Where the general part of a cause ends: what follows tells of this run, after a colon only where
-# something in it varies.
-_DETAIL = re.compile(r";(?:\s|$)|,(?:\s(?!with )|$)")
-_COLON = re.compile(r":(?:\s|$)")
-_VARIED = re.compile(r"#|\bnode\b")
-# What differs between two runs of one failure: quoted values, node names, lists and numbers.
-_VARIES = (
-    (re.compile(r"(?<!\w)'[^']*'|\"[^\"]*\"|\bnothing\b"), "#"),
-    (re.compile(r"\b[nm]\d+\b"), "node"),
-    (re.compile(r"\[[^\]]*\]|\{[^}]*\}"), "#"),
-    (re.compile(r"\d(?:[\d,.]*\d)?(?:\s?(?:ns|us|ms|s|m|h|%)\b)?"), "#"),
-    (re.compile(r"# \(#\)"), "#"),  # a list, and its length
-    (re.compile(r" through node\b"), ""),  # not all clients name it
-    (re.compile(r"\s+"), " "),
-)
 # Characters of a cause that are looked at: it may end in a log, whose lines may be of any length.
 _LOOKED_AT = 2_000
 _LONGEST = 160  # characters of a headline
@@ -134,10 +121,11 @@ class Judgement(Protocol):
 
 def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
     """All that came out otherwise than expected, without what differs from seed to seed; first what
-    says most: `linearizable: read of key # by process # through node returned # at #`."""
+    says most: `linearizable: read returned #, which nobody had written`."""
     return tuple(
         dict.fromkeys(
-            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {reason(text)}"
+            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: "
+            + reason(text, whole=name in _OF_THE_CODE)
             for name, judged in _decisive(results).items()
             for text in (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
         )
@@ -224,20 +212,3 @@ def each_once(troubles: Sequence[str]) -> str:
         is_news = new or (path and not lines)
         told[what] = what + often + (_LOG + "\n".join([path, *new]) if is_news else "")
     return "; ".join(told.values())
-
-
-def reason(cause: str | None) -> str:
-    """The general part of a cause, without what differs from seed to seed.
-
-    >>> reason("read by process 3 at n2 returned 7 at 3.25 s, when it was [1, 2]; in a partition")
-    'read by process # at node returned # at #'
-    """
-    text = (cause or "")[:_LOOKED_AT]
-    for pattern, word in _VARIES:
-        text = pattern.sub(word, text)
-    general, *more = _COLON.split(_DETAIL.split(text, maxsplit=1)[0])
-    for part in more:
-        if _VARIED.search(part) and _VARIED.sub("", general).strip():
-            break
-        general += f": {part}"
-    return general.strip(" :")

@@ -21,8 +21,9 @@ from weaklink.harness.doctor import pip
 from weaklink.harness.error import HistoryError, UserError, WeaklinkError, WorldError
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.live.hosts import unshare
-from weaklink.harness.outcome import EXIT_BROKEN, RunResult, gist, reason
+from weaklink.harness.outcome import EXIT_BROKEN, RunResult, gist
 from weaklink.harness.plan.model import Plan
+from weaklink.harness.reason import reason
 from weaklink.harness.run import run_plan
 from weaklink.harness.store import load_run, open_run, save_early
 from weaklink.systems import REGISTRY
@@ -171,7 +172,7 @@ def broken(plan: Plan, started: datetime, folder: Path | None, command: str, why
         duration_s=round((datetime.now().astimezone() - started).total_seconds(), 3),
         ops=0,
         command=command,
-        failure=f"{system_name(plan)}: broke off: {reason(why)}",
+        failure=f"{system_name(plan)}: broke off: {reason(why, whole=True)}",
         headline=f"The run could not be finished: {gist(why)}",
         notes=(why,),
     )

@@ -98,7 +98,8 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
     has_schedule = plan.driver == "sim" and build.has_processes(plan, build.system_of(plan))
     later = SCHEDULE * limit / SECOND * has_schedule
     longest = max(LONGEST, TIMES * stored.results.get("duration_s", 0.0))
-    tries = _Tries(wrong, looked.expect, SHARE * limit / SECOND, end - later, longest)
+    ops = len(stored.history.calls)
+    tries = _Tries(wrong, looked.expect, SHARE * limit / SECOND, end - later, longest, ops)
     path, flags = folder / SHRUNK, load.Flags(results=results)
 
     def kept(best: Plan) -> tuple[Plan, str]:
@@ -121,8 +122,8 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
     is_smallest = is_smallest and tries.is_time()
     small, again = kept(best)
     outcome, shown = _ran(small, again, results, tries)
-    before = _size(len(explicit(plan, stored.history)), len(stored.history.calls))
-    after = _size(len(small.nemesis), outcome.ops)
+    before = _size(len(explicit(plan, stored.history)), ops)
+    after = _size(_faults(small, outcome), outcome.ops)
     if (choices := small.options.get("choices")) is not None:
         made = len(decode(contents(folder / CHOICES))) if (folder / CHOICES).exists() else 0
         before += f" with {several(made, 'choice')} of the schedule"
@@ -131,6 +132,8 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
     gain = f"from {before} to {after}, by {runs}"
     if not tries.best or after == before:
         gain = f"nothing smaller was found in {runs}"
+    elif outcome.ops > ops:  # live, where no two runs are alike
+        gain = f"no shorter run was found in {runs} (this one has {after})"
     if not is_smallest:
         gain += " until time was over"
     if small.driver == "live":  # another time it may come out otherwise
@@ -188,19 +191,35 @@ def _choices(plan: Plan) -> dict[str, int]:
         return decode(Path(folder, CHOICES).read_bytes(), type=dict[str, int])
 
 
+def _faults(plan: Plan, outcome: RunResult) -> int:
+    """How many faults a run had: one entry of its plan may strike again and again."""
+    try:
+        history = load_run(outcome.folder).history if outcome.folder else None
+    except UserError:
+        history = None
+    return len(explicit(plan, history) if history else plan.nemesis)
+
+
 def _size(faults: int, ops: int) -> str:
     return f"{several(faults, 'fault')} and {several(ops, 'operation')}"
 
 
 class _Tries:
     """Runs plans until `end` (s, monotonic), and says which seed shows what is `wrong`; the `best`
-    is the last that did. A simulated run takes `longest` s at most."""
+    is the last that did. A simulated run takes `longest` s at most. One with more than
+    `most_ops` is no gain, though it may have fewer faults: without them, clients get more done."""
 
     def __init__(
-        self, wrong: str, expect: Mapping[str, str], patience: float, end: float, longest: float
+        self,
+        wrong: str,
+        expect: Mapping[str, str],
+        patience: float,
+        end: float,
+        longest: float,
+        most_ops: int,
     ) -> None:
         self._wrong, self._expect, self._patience, self.end = wrong, expect, patience, end
-        self._longest = longest
+        self._longest, self._most_ops = longest, most_ops
         self.count = 0
         self.best: Plan | None = None
 
@@ -239,7 +258,8 @@ class _Tries:
         with TemporaryDirectory() if is_live else _within(self._longest) as folder:
             results = Path(folder) if folder else None
             now = datetime.now().astimezone()
-            return self.is_shown(run_plan(plan, results=results, started=now, keep="nothing"))
+            outcome = run_plan(plan, results=results, started=now, keep="nothing")
+        return self.is_shown(outcome) and (is_live or outcome.ops <= self._most_ops)
 
     def is_shown(self, outcome: RunResult) -> bool:
         """Whether the same went wrong, also where the plan itself expects it."""

@@ -124,9 +124,10 @@ class ChainInvariants:
             return
         known = self.ends.setdefault((entry.client, entry.id), stage.what)
         if known != stage.what:
+            one, other = sorted((known, stage.what))  # one failure, whichever was seen first
             raise InvariantViolated(
-                f"transaction {entry.id} of {entry.client} ended in one chain with {known}, in "
-                f"another with {stage.what}"
+                f"transaction {entry.id} of {entry.client} ended in one chain with {one}, in "
+                f"another with {other}"
             )
 
     def _has_all(self, node: Replica) -> None:

@@ -12,6 +12,7 @@ from xml.etree import ElementTree as xml
 
 import pytest
 
+from weaklink.harness.causes import morning
 from weaklink.harness.cli import main
 
 PLAN = (
@@ -43,20 +44,41 @@ def test_a_failure_is_kept_once_and_made_smaller(capsys: Output) -> None:
     out = capsys.readouterr().out
     ((name, failure),) = known().items()
     assert out.count("NOT as the plan expects") == 1
-    assert f"{name}: {failure['count']} run" in out and ", new\n" in out
+    assert "\nnew: " in out and f"  cause    {name}\n  so far   Seen in {failure['count']} run" in out
     assert len(list(Path("results/split").glob("2*"))) == 2  # as it was, and smaller
     (example,) = failure["examples"]
     assert (Path("results") / example["plan"]).name == "shrunk.yaml"
 
 
-def test_what_is_mended_is_said_not_to_be_seen_again(capsys: Output) -> None:
+def test_what_is_mended_is_said_to_be_gone(capsys: Output) -> None:
     assert main(["chaos", "split.yaml", "--budget", "1s"]) == 1
     (failure,) = known().values()
     for path in (Path("split.yaml"), Path("results") / failure["examples"][0]["plan"]):
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
     assert main(["chaos", "split.yaml", "--budget", "4s"]) == 0
-    what = "not seen again, in 5 runs of what showed it before: toy: linearizable: read"
-    assert what in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert "\ngone: " in out and "The plan that showed it passes now." in out
+
+
+def test_runs_that_pass_are_counted_though_they_leave_no_folder(capsys: Output) -> None:
+    assert main(["chaos", "good.yaml", "split.yaml", "--budget", "2s"]) == 1
+    (night,) = morning(Path("results")).nights
+    said = f"{night.runs} runs: {night.passed} as expected, {night.failed} not as expected"
+    assert said in capsys.readouterr().out
+    assert night.passed and not Path("results/good").exists()
+
+
+def test_a_campaign_in_which_all_passes_has_its_page() -> None:
+    assert main(["chaos", "good.yaml", "--budget", "0s"]) == 0
+    assert "<h1>Nothing failed</h1>" in Path("results/index.html").read_text()
+
+
+def test_what_cannot_be_remembered_is_told_all_the_same(capsys: Output) -> None:
+    Path("results").touch()
+    assert main(["chaos", "split.yaml", "--budget", "0s"]) == 1
+    said = capsys.readouterr()
+    assert "\nnew: " in said.out and "  again    weaklink run split.yaml" in said.out
+    assert "these runs are not counted" in said.err
 
 
 def test_a_drawn_run_of_which_nobody_knows_fails_where_there_is_no_other(capsys: Output) -> None:
@@ -89,7 +111,7 @@ def test_a_failure_is_told_also_where_somebody_stops_its_drawing(
     monkeypatch.setattr("weaklink.harness.report.draw", stopped)
     assert main(["chaos", "split.yaml", "--budget", "4s"]) == 130
     ((name, failure),) = known().items()
-    assert f"{name}: 1 run, new" in capsys.readouterr().out
+    assert f"{name}\n  so far   Seen in 1 run, first on " in capsys.readouterr().out
     assert failure["count"] == 1
 
 

@@ -344,9 +344,9 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
     assert "Traceback" in log.read_text()
     assert 'raise RuntimeError("no such luck")' in log.read_text()
     assert json.loads(log.with_name("results.json").read_text())["exit"] == 255
-    listed = Path("results/index.html").read_text()
-    assert "broke off" in listed
-    assert "no such luck" in listed
+    for page in ("index.html", "runs.html"):
+        listed = Path("results", page).read_text()
+        assert "broke off" in listed and "no such luck" in listed
     assert Path("results/latest").resolve() != log.parent.resolve()
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from weaklink.harness.build import load_plan
-from weaklink.harness.commands.failures import FILE, FailedRuns, remember, saved, told
+from weaklink.harness.causes import FAILURES
+from weaklink.harness.commands.failures import FailedRuns, remember, saved
 from weaklink.harness.commands.shrink import SHRUNK, Smaller
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Named, Plan, dump_plan
@@ -45,32 +45,29 @@ def put(path: Path, plan: Plan = PLAN) -> Path:
     return path
 
 
-def say(failed: dict[str, FailedRuns], results: Path, unseen: Collection[str] = ()) -> list[str]:
-    remember(failed, results, unseen)
-    return told(failed, unseen)
-
-
 def found(results: Path, *plans: Plan) -> list[tuple[str, Path | None]]:
     return [(one.name, one.plan.path) for one in saved(results, plans)]
 
 
-def test_new_failures_come_first_and_known_ones_say_since_when(tmp_path: Path) -> None:
+def test_a_link_that_somebody_adds_is_kept(tmp_path: Path) -> None:
     results = tmp_path / "not/there/yet"
-    (first,) = say({LOST: failed()}, results)
-    assert first.splitlines()[0] == f"{LOST}: 1 run, new"
-    known = json.loads((results / FILE).read_text())
+    remember({LOST: failed()}, results)
+    known = json.loads((results / FAILURES).read_text())
     known[LOST]["link"] = "https://example.org/issues/1"
-    (results / FILE).write_text(json.dumps(known))
-    new, old = say({LOST: failed(day=3), STALE: failed(day=3)}, results)
-    assert new.startswith(f"{STALE}: 1 run, new")
-    assert old.startswith(f"{LOST}: 1 run, since 2027-01-01, 2 times in all")
-    assert old.endswith("see      https://example.org/issues/1")
+    known[STALE] = {"link": "https://example.org/issues/2"}
+    (results / FAILURES).write_text(json.dumps(known))
+    remember({LOST: failed(day=3), STALE: failed(day=3)}, results)
+    known = json.loads((results / FAILURES).read_text())
+    assert [(one["first"][:10], one["count"], one["link"][-1]) for one in known.values()] == [
+        ("2027-01-01", 2, "1"),
+        ("2027-01-03", 1, "2"),
+    ]
 
 
 def test_the_smallest_plan_of_a_failure_is_tried_first_next_time(tmp_path: Path) -> None:
     small = put(tmp_path / "one/9" / SHRUNK)
-    say({LOST: failed(small=small)}, tmp_path)
-    say({LOST: failed(day=2)}, tmp_path)  # which is no reason to forget it
+    remember({LOST: failed(small=small)}, tmp_path)
+    remember({LOST: failed(day=2)}, tmp_path)  # which is no reason to forget it
     assert found(tmp_path, replace(PLAN, name="any")) == [(LOST, small)]
     assert not found(tmp_path, replace(PLAN, system=Named("raft")))
     small.unlink()
@@ -79,43 +76,42 @@ def test_the_smallest_plan_of_a_failure_is_tried_first_next_time(tmp_path: Path)
 
 def test_what_could_not_be_made_smaller_is_tried_as_it_was(tmp_path: Path) -> None:
     plan = put(tmp_path / "one/9/plan.yaml")
-    say({LOST: failed(folder=plan.parent)}, tmp_path)
+    remember({LOST: failed(folder=plan.parent)}, tmp_path)
     assert found(tmp_path, PLAN) == [(LOST, plan)]
 
 
 def test_a_failure_of_another_system_or_of_a_planted_bug_is_not_tried(tmp_path: Path) -> None:
     slow = replace(PLAN, system=Named("toy", {"timeout": "9s"}))
-    say({LOST: failed(small=put(tmp_path / "one/9" / SHRUNK, slow), plan=slow)}, tmp_path)
+    remember({LOST: failed(small=put(tmp_path / "one/9" / SHRUNK, slow), plan=slow)}, tmp_path)
     assert not found(tmp_path, PLAN) and found(tmp_path, slow) and found(tmp_path, PLAN, slow)
     assert not found(tmp_path, replace(slow, driver="live"))
     counter = load_plan({"system": "zookeeper", "workload": "counter"})
     planted = replace(counter, workload=Named("counter", {"bug": "counter-again"}))
-    say({STALE: failed(small=put(tmp_path / "two/9" / SHRUNK, planted), plan=planted)}, tmp_path)
+    remember({STALE: failed(small=put(tmp_path / "two/9" / SHRUNK, planted), plan=planted)}, tmp_path)
     assert not found(tmp_path, counter)
     assert found(tmp_path, planted)
 
 
 def test_bugs_that_look_alike_keep_an_example_each(tmp_path: Path) -> None:
     mended = put(tmp_path / "one/8" / SHRUNK)
-    say({LOST: failed(small=mended)}, tmp_path)
+    remember({LOST: failed(small=mended)}, tmp_path)
     fresh = put(tmp_path / "one/9/plan.yaml")
-    (words,) = say({LOST: failed(folder=fresh.parent)}, tmp_path, unseen={LOST})
-    assert "this may be another bug" in words
+    remember({LOST: failed(folder=fresh.parent)}, tmp_path, unseen={LOST})
     assert found(tmp_path, PLAN) == [(LOST, mended), (LOST, fresh)]
     smaller = put(tmp_path / "one/9" / SHRUNK)
-    say({LOST: failed(small=smaller, plan=replace(PLAN, path=fresh))}, tmp_path)
+    remember({LOST: failed(small=smaller, plan=replace(PLAN, path=fresh))}, tmp_path)
     assert found(tmp_path, PLAN) == [(LOST, smaller), (LOST, mended)]
 
 
 def test_what_nobody_expects_any_more_is_not_tried(tmp_path: Path) -> None:
-    say({LOST: failed(small=put(tmp_path / "one/9" / SHRUNK))}, tmp_path)
+    remember({LOST: failed(small=put(tmp_path / "one/9" / SHRUNK))}, tmp_path)
     assert not found(tmp_path, replace(PLAN, expect={"linearizable": "invalid"}))
 
 
 def test_a_plan_that_was_corrected_is_not_accused_by_what_it_was(tmp_path: Path) -> None:
     local = load_plan({"system": "zookeeper", "workload": {"name": "register", "keys": 1}})
     fresh = replace(local, workload=Named("register", {"keys": 5, "read_mode": "sync"}))
-    say({STALE: failed(small=put(tmp_path / "one/9" / SHRUNK, local), plan=local)}, tmp_path)
+    remember({STALE: failed(small=put(tmp_path / "one/9" / SHRUNK, local), plan=local)}, tmp_path)
     assert not found(tmp_path, fresh)
     assert found(tmp_path, replace(local, workload=Named("register", {"keys": 5})))
 
@@ -123,7 +119,7 @@ def test_a_plan_that_was_corrected_is_not_accused_by_what_it_was(tmp_path: Path)
 def test_an_unknown_verdict_leaves_no_example(tmp_path: Path) -> None:
     vague = failed(folder=put(tmp_path / "one/9/plan.yaml").parent)
     vague.runs = [replace(run, exit=2) for run in vague.runs]
-    say({LOST: vague}, tmp_path)
+    remember({LOST: vague}, tmp_path)
     assert not found(tmp_path, PLAN)
 
 
@@ -133,20 +129,14 @@ def test_two_campaigns_at_once_forget_nothing(tmp_path: Path) -> None:
         remember({LOST: one}, tmp_path)
         remember({LOST: other, STALE: failed()}, tmp_path)
         one.runs, other.runs = one.runs * 2, other.runs * 2
-    known = json.loads((tmp_path / FILE).read_text())
+    known = json.loads((tmp_path / FAILURES).read_text())
     assert known[LOST]["count"] == 4
     assert known[LOST]["examples"][0]["plan"] == "one/8/plan.yaml"
-    assert told({LOST: other})[0].startswith(f"{LOST}: 4 runs, since 2027-01-01, 5 times in all")
-
-
-def test_what_cannot_be_remembered_is_told_all_the_same(tmp_path: Path) -> None:
-    (tmp_path / "results").touch()
-    assert say({LOST: failed()}, tmp_path / "results")[0].startswith(f"{LOST}: 1 run, new")
 
 
 def test_each_setting_has_an_example_of_its_own(tmp_path: Path) -> None:
     slow = replace(PLAN, system=Named("toy", {"timeout": "9s"}))
-    say({LOST: failed(folder=put(tmp_path / "one/8/plan.yaml").parent)}, tmp_path)
-    say({LOST: failed(folder=put(tmp_path / "one/9/plan.yaml", slow).parent, plan=slow)}, tmp_path)
+    remember({LOST: failed(folder=put(tmp_path / "one/8/plan.yaml").parent)}, tmp_path)
+    remember({LOST: failed(folder=put(tmp_path / "one/9/plan.yaml", slow).parent, plan=slow)}, tmp_path)
     assert found(tmp_path, PLAN) == [(LOST, tmp_path / "one/8/plan.yaml")]
     assert found(tmp_path, slow) == [(LOST, tmp_path / "one/9/plan.yaml")]

@@ -198,7 +198,7 @@ def test_a_file_that_would_hold_us_up_is_named_and_later_runs_pass_over_it(
     assert f"{name}:" in told and said in told and told.count("\n") == 1
     assert main(["run", "own"]) == 0
     assert "could not be written" not in capsys.readouterr().err
-    listed = html.unescape(Path("results/index.html").read_text())
+    listed = html.unescape(Path("results/runs.html").read_text())
     assert (said in listed) == (name == "results.json")
 
 

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness import report
-from weaklink.harness.report.catalogue import find
 
 
 def run(root: Path, plan: str, when: str, **said: Any) -> Path:
@@ -48,17 +47,14 @@ def test_runs_are_listed_newest_first_with_their_facts(tmp_path: Path) -> None:
     new = run(
         tmp_path, "new one", "20260201T100000.250+0000", exit=1, results={"linearizable": wrong}
     )
-    (new / "anomalies").mkdir()
-    (new / "anomalies" / "k 5.png").write_bytes(b"")
     (new / "report.html").write_text("")
-    path = report.index(tmp_path)
-    made = Rows(path.read_text())
+    made = Rows(report.index(tmp_path).with_name("runs.html").read_text())
     head, first, second = made.rows
     assert "plan" in head
-    for words in ("2026-02-01 10:00:00", "new one", "not as expected", "key 5 is not", "1.5 s"):
+    for words in ("2026-02-01 10:00:00", "new one", "not as expected", "5 is not", "1.5 s"):
         assert words in first
     assert "as expected" in second and "1,234" in second
-    assert "new%20one/20260201T100000.250%2B0000/anomalies/k%205.png" in made.links
+    assert "new%20one/20260201T100000.250%2B0000/report.html" in made.links
     assert not any("//" in link or link.startswith("http") for link in made.links)
 
 
@@ -79,13 +75,10 @@ def test_broken_and_half_written_folders_are_listed_as_unfinished(tmp_path: Path
     (tmp_path / "p" / "stranger").mkdir()
     (tmp_path / "p" / "latest").symlink_to("cut")
     (tmp_path / "file.txt").write_text("")
-    report.index(tmp_path)
-    outcomes = {Path(row.folder).name: row.outcome for row in find(tmp_path)}
-    assert set(outcomes.values()) == {"unfinished"}
-    assert sorted(outcomes) == ["binary", "cut", "deep", "list", "odd", "running"]
-    causes = {Path(row.folder).name: row.cause for row in find(tmp_path)}
-    assert causes["running"] == ""
-    assert "deep/results.json: Expected `object`, got `null`" in causes["deep"]
+    _, *rows = Rows(report.index(tmp_path).with_name("runs.html").read_text()).rows
+    assert len(rows) == 6 and all("unfinished" in row for row in rows)
+    assert any("deep/results.json: Expected `object`, got `null`" in row for row in rows)
+    assert sum("results.json" not in row for row in rows) == 1  # which is still running
 
 
 def test_index_of_nothing_is_a_page(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ import msgspec
 
 from weaklink.harness.commands.words import reasons, verdicts
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.nights import kept
 from weaklink.harness.outcome import EXIT_WRONG, Judged
-from weaklink.harness.report.catalogue import find
 from weaklink.harness.report.page import headline, verdicts as rows
 
 BROKEN = "n2 is broken; the run was stopped there, at 6.278 s"
@@ -49,8 +49,8 @@ def test_list_of_runs_has_it_for_the_reason(tmp_path: Path) -> None:
     folder.mkdir(parents=True)
     said = {"plan": "a-plan", "exit": 1, "results": msgspec.to_builtins(RESULTS)}
     (folder / "results.json").write_bytes(msgspec.json.encode(said))
-    (run,) = find(tmp_path)
-    assert run.cause == BROKEN
+    (run,) = kept(tmp_path)
+    assert BROKEN.partition(";")[0] in run.headline
 
 
 def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped() -> None:

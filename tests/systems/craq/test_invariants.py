@@ -98,7 +98,7 @@ def test_transaction_that_ends_in_two_chains_otherwise_is_seen(error: str) -> No
     chains.hear("n3", replace(decided, error=error), "n1")
     chains.within()
     if error:
-        with pytest.raises(InvariantViolated, match="ended in one chain with commit"):
+        with pytest.raises(InvariantViolated, match="ended in one chain with abort, in another"):
             watcher.check(chains.nodes)
     else:
         watcher.check(chains.nodes)
