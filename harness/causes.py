@@ -16,7 +16,6 @@ from weaklink.harness import nights
 from weaklink.harness.error import UserError
 from weaklink.harness.nights import Kept, Seen, Tally
 from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
-from weaklink.harness.report import first_picture
 from weaklink.harness.report.words import clean, several
 from weaklink.harness.store import decoded
 
@@ -183,7 +182,6 @@ def _cause(
     runs = max(known.count, sum(seen.runs for seen in sightings))  # old tallies are deleted
     shown = next((seen for seen in sightings[::-1] if seen.folder in folders), sightings[-1])
     folder = folders.get(shown.folder)
-    picture = first_picture(folder) if folder else None
     return Cause(
         name=name,
         state=course.state,
@@ -196,7 +194,7 @@ def _cause(
         marks=tuple(marks),
         command=_command(shown.command, folder, program),
         folder=folder,
-        picture=picture.with_suffix(".png") if picture else None,
+        picture=min(folder.glob("anomalies/*.png"), default=None) if folder else None,
         report=_file(folder, "report.html"),
         brief=_file(folder, "brief.md"),
         link=known.link,
@@ -210,12 +208,12 @@ def _story(course: _Course, tallies: Sequence[Tally], since: datetime, runs: int
     seen, retried = sightings[-1], night.retried.get(course.name, [])
     is_mended = bool(retried) and not any(retried)
     if course.state in (NEW, BACK, STILL):
-        now = f"Seen in {several(seen.runs, 'run')}"
-        story = [f"{now}, first on {day(since)}."]
+        story = [f"Seen in {several(seen.runs, 'run')}, first on {day(since)}."]
         if course.state != NEW:
-            story = [f"{now}, and in {runs:,} altogether since {day(since)}."]
+            last = f"{several(seen.runs, 'run')} in the last night"
+            story = [f"Seen in {last}, and in {runs:,} since {day(since)}."]
         if course.state == BACK:
-            story.append(f"It had been gone since {day(sightings[-2].last)}.")
+            story.append(f"Before that, it was last seen on {day(sightings[-2].last)}.")
         if is_mended:
             story.append("The plan that showed it before passes now, so this may be another bug.")
         elif course.state == STILL and (plans := _spread(sightings, tallies)):
@@ -228,8 +226,8 @@ def _story(course: _Course, tallies: Sequence[Tally], since: datetime, runs: int
         return [*story, f"No run of {plans} passed." if is_run else f"None of {plans} was run."]
     failed, passed = course.failed.total(), course.since.total()
     if passed:
-        before = f"{failed:,} in {failed + course.passed.total():,} had failed"
-        story.append(f"Since then {several(passed, 'run')} of its plans passed, where {before}.")
+        story.append(f"Since then {several(passed, 'run')} of its plans passed.")
+        story.append(f"Before, it showed in {failed:,} of {failed + course.passed.total():,}.")
     if retried:
         how = "passes now" if is_mended else "now fails in another way, or gets no verdict"
         story.append(f"The plan that showed it {how}.")

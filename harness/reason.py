@@ -28,7 +28,7 @@ _VALUES = _rules(
 # leaves a mark for the parentheses around it.
 _BRACKETS = _rules(
     (r"\[[^\[\]]*\]|\{[^{}]*\}", "#"),
-    (r" ?\((?=[^()]*(?:[#\0]|\bnode\b))[^()]*\)", "\0"),
+    (r" ?\((?=\)|[^()]*(?:[#\0]|\bnode\b))[^()]*\)", "\0"),
 )
 _DEEPEST = 4
 _CIRCUMSTANCES = _rules(
@@ -39,6 +39,7 @@ _CIRCUMSTANCES = _rules(
     (r"(#|\bnode)(?:(?:,| and| or| \|| ->)? (?:\1(?: more)?|\.\.\.))+", r"\1"),  # one, or several
     (r"^found\b(?!.*, (?:not|though) ).*", "found #"),  # rows that a promise does not allow
     (r"# (\w+) is\b", r"# \1s are"),
+    (r": #$", ""),
 )
 _COLON = re.compile(r":(?:\s|$)")
 _VARIED = re.compile(r"#|\bnode\b")

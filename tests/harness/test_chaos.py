@@ -44,7 +44,9 @@ def test_a_failure_is_kept_once_and_made_smaller(capsys: Output) -> None:
     out = capsys.readouterr().out
     ((name, failure),) = known().items()
     assert out.count("NOT as the plan expects") == 1
-    assert "\nnew: " in out and f"  cause    {name}\n  so far   Seen in {failure['count']} run" in out
+    assert (
+        "\nnew: " in out and f"  cause    {name}\n  so far   Seen in {failure['count']} run" in out
+    )
     assert len(list(Path("results/split").glob("2*"))) == 2  # as it was, and smaller
     (example,) = failure["examples"]
     assert (Path("results") / example["plan"]).name == "shrunk.yaml"

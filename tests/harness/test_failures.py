@@ -87,7 +87,9 @@ def test_a_failure_of_another_system_or_of_a_planted_bug_is_not_tried(tmp_path: 
     assert not found(tmp_path, replace(slow, driver="live"))
     counter = load_plan({"system": "zookeeper", "workload": "counter"})
     planted = replace(counter, workload=Named("counter", {"bug": "counter-again"}))
-    remember({STALE: failed(small=put(tmp_path / "two/9" / SHRUNK, planted), plan=planted)}, tmp_path)
+    remember(
+        {STALE: failed(small=put(tmp_path / "two/9" / SHRUNK, planted), plan=planted)}, tmp_path
+    )
     assert not found(tmp_path, counter)
     assert found(tmp_path, planted)
 
@@ -137,6 +139,8 @@ def test_two_campaigns_at_once_forget_nothing(tmp_path: Path) -> None:
 def test_each_setting_has_an_example_of_its_own(tmp_path: Path) -> None:
     slow = replace(PLAN, system=Named("toy", {"timeout": "9s"}))
     remember({LOST: failed(folder=put(tmp_path / "one/8/plan.yaml").parent)}, tmp_path)
-    remember({LOST: failed(folder=put(tmp_path / "one/9/plan.yaml", slow).parent, plan=slow)}, tmp_path)
+    remember(
+        {LOST: failed(folder=put(tmp_path / "one/9/plan.yaml", slow).parent, plan=slow)}, tmp_path
+    )
     assert found(tmp_path, PLAN) == [(LOST, tmp_path / "one/8/plan.yaml")]
     assert found(tmp_path, slow) == [(LOST, tmp_path / "one/9/plan.yaml")]

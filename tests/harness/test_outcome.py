@@ -18,8 +18,8 @@ CRASH = "node n1 ended by itself (exit code 1); last lines of n1.log: \n  starte
 GROUPS = {
     "linearizable": [
         [
-            f"{READ}, 129 ms after write 265 of key 5 by process 8 had been acknowledged; in a kill",
-            'read of key "a" by process 1 returned nothing at 4 ms, 1 us after a read of key "a" by '
+            f"{READ}, 129 ms after write 265 of key 5 by process 8 had been acknowledged; a kill",
+            'read of key "a" by process 1 returned nothing at 4 ms, 1 us after a read of key 2 by '
             "process 3 through n2 had returned [..., 1, 2] (55) (and 2 more keys)",
         ],
         [f"{READ}, which nobody had written"],
@@ -69,7 +69,7 @@ GROUPS = {
         ["n3 has entry 3 (epoch 3; error 'missing') that nobody sent"],
         [
             "two layouts: Layout(version=2, chains=(Config(epoch=2, chain=('n1', 'n2')),))",
-            "two layouts: Layout(version=3, chains=(Config(epoch=2), Config(epoch=1)), move=None)",
+            "two layouts: Layout(version=3, chains=(Config(epoch=2), Config(epoch=1)), out=())",
         ],
         [
             "n1 ended by itself with AssertionError in log.Log.put, line 48: a gap: 130 after 128",
@@ -107,7 +107,10 @@ def test_another_reason_check_or_verdict_is_another_failure() -> None:
     ("cause", "name"),
     [
         ("safety: two leaders in one term", "safety: two leaders in one term"),
-        ("one vote a term: n1 voted for n2 and for n3", "one vote a term: node voted for node and for node"),
+        (
+            "one vote a term: n1 voted for n2 and for n3",
+            "one vote a term: node voted for node and for node",
+        ),
         ("n1: two leaders in term 7", "node: two leaders in term #"),
         ("a node's commit isn't monotonic", "a node's commit isn't monotonic"),
         ("TypeError: run returned 'x': expected ok", "TypeError: run returned #: expected ok"),

@@ -102,7 +102,7 @@ def test_what_is_not_needed_goes() -> None:
 
 def test_a_run_that_hangs_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command, "run_plan", lambda *_, **__: time.sleep(600))
-    tries = command._Tries("", {}, 0, time.monotonic() + 600, longest=0.1)
+    tries = command._Tries("", {}, 0, time.monotonic() + 600, longest=0.1, most_ops=1 << 30)
     assert tries(load_plan({"system": "toy", "workload": "register"})) is None
 
 
