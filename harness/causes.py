@@ -17,7 +17,7 @@ from weaklink.harness.error import UserError
 from weaklink.harness.nights import Kept, Seen, Tally
 from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.report.words import clean, several
-from weaklink.harness.store import decoded
+from weaklink.harness.store import BRIEF, decoded
 
 FAILURES = "failures.json"
 
@@ -196,7 +196,7 @@ def _cause(
         folder=folder,
         picture=min(folder.glob("anomalies/*.png"), default=None) if folder else None,
         report=_file(folder, "report.html"),
-        brief=_file(folder, "brief.md"),
+        brief=_file(folder, BRIEF),
         link=known.link,
     )
 

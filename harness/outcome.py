@@ -126,7 +126,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
         dict.fromkeys(
             f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: "
             + reason(text, whole=name in _OF_THE_CODE)
-            for name, judged in _decisive(results).items()
+            for name, judged in decisive(results).items()
             for text in (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
         )
     )
@@ -134,7 +134,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
 
 def headline(results: Mapping[str, Judged]) -> str:
     """What came out otherwise than expected, in one sentence; "" where nothing did."""
-    for name, judged in _decisive(results).items():
+    for name, judged in decisive(results).items():
         return capital(finding(name, judged))
     return ""
 
@@ -177,7 +177,7 @@ def capital(sentence: str) -> str:
     return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)
 
 
-def _decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
+def decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
     """What came out otherwise than expected, by name, without what says no more: a broken invariant
     ended the run, and beside what is wrong it does not matter what nobody knows."""
 

@@ -6,9 +6,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.harness import build
@@ -39,6 +37,7 @@ from weaklink.harness.outcome import (
     OF_THE_END,
     Judged,
     RunResult,
+    decisive,
     each_once,
     headline,
     judge,
@@ -46,45 +45,33 @@ from weaklink.harness.outcome import (
     wrongs,
 )
 from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
-from weaklink.harness.plan.tree import as_written
 from weaklink.harness.report.notes import one_sided, taken_twice, unable, unread
+from weaklink.harness.secrecy import Secrets
 from weaklink.harness.situations import situations
-from weaklink.harness.store import HISTORY, RunFolder, open_run, remove, save_early
+from weaklink.harness.store import HISTORY, RunFolder, open_run, remove, save_early, write_json
+from weaklink.harness.trail import FILE as TRAIL
 
 LATE = ("failures", "wrong")  # what is kept of simulated runs is known when they are over
 
 
 class Recorder:
-    """Where the interpreter's ops go: into memory, into the run's folder if there is one, and to
-    who judges them while the run goes on. Errors, which may be any library's words, are without the
-    values of the plan's variables: these may be secrets."""
+    """Where the interpreter's ops go, without `secrets`: into memory, into the run's folder if
+    there is one, and to who judges them while the run goes on."""
 
-    def __init__(
-        self,
-        folder: RunFolder | None,
-        online: Online | None = None,
-        variables: Mapping[tuple[str, str], str] | None = None,
-    ) -> None:
+    def __init__(self, folder: RunFolder | None, online: Online | None, secrets: Secrets) -> None:
         self.ops: list[Op] = []
-        self._variables = variables or {}
+        self._hide = secrets.hidden_op if secrets else None
         self._write = folder.record if folder else None
         self._judge = online.feed if online else None
 
     def __call__(self, op: Op) -> None:
-        if self._variables and op.error is not UNSET:
-            op = replace(op, error=self._hidden(op.error))
+        if self._hide:
+            op = self._hide(op)
         self.ops.append(op)
         if self._write:
             self._write(op)
         if self._judge:
             self._judge(op)
-
-    def _hidden(self, error: Any) -> Any:
-        if isinstance(error, (list, tuple)):
-            return [self._hidden(part) for part in error]
-        if isinstance(error, dict):
-            return {name: self._hidden(part) for name, part in error.items()}
-        return as_written(error, self._variables) if isinstance(error, str) else error
 
 
 def run_plan(
@@ -119,11 +106,12 @@ def run_plan(
     folder = open_run(results, plan, started, command) if early and results else None
     if folder:
         on_folder(folder.path)
-    recorder = Recorder(folder, test.online, plan.variables)
+    secrets = Secrets(plan)
+    recorder = Recorder(folder, test.online, secrets)
     tell = folder.log if folder else None
     steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
     try:
-        ending = _drive(test, steps, folder, recorder.ops, on_status)
+        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
     except BaseException:
         if folder:
             folder.save_history(History(recorder.ops), {})
@@ -131,8 +119,8 @@ def run_plan(
     finally:
         if test.online:
             test.online.close()
-        if folder and plan.variables:
-            folder.hide(plan.variables)
+        if folder:
+            secrets.hide_in(folder.written_by_others())
     alarm = test.online.alarm if test.online else None
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
@@ -203,6 +191,8 @@ def run_plan(
         return replace(outcome, folder=None)
     if keep == "all" or (code != EXIT_OK and failure not in known):
         save_early(folder.path, outcome)  # drawing takes long, and may be stopped
+        if not has_processes and code != EXIT_OK:
+            notes += _keep_trail(folder.path, plan, lie, history, checked, outcome, ending)
         notes += _draw(folder.path, plan, history, checked, outcome)
         outcome = replace(outcome, notes=tuple(notes))
     if code == EXIT_OK:
@@ -325,6 +315,43 @@ def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
     if ending.hindered:
         return {"nodes": Result(UNKNOWN, each_once(ending.hindered))}
     return {"nodes": Result(VALID)}
+
+
+def _keep_trail(
+    folder: Path,
+    plan: Plan,
+    lie: Lie | None,
+    history: History,
+    results: Mapping[str, Result],
+    outcome: RunResult,
+    ending: Ending,
+) -> list[str]:
+    """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
+    a note, never a verdict."""
+    from weaklink.harness.report.lanes import index_calls
+    from weaklink.harness.sim.tracer import retrace
+
+    anomalies = results[next(iter(decisive(outcome.results)))].anomalies
+    order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
+    calls = index_calls(history, set(order))
+    if not (calls or ending.violation):
+        return []
+    try:
+        test = build.test(plan, lie)
+        again = Recorder(None, test.online, plan.variables)
+        steps = Interpreter(test.generator, plan.concurrency, again)
+        wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
+        try:
+            trail = retrace(test.setup, steps, ending, wrong)
+        finally:
+            if test.online:
+                test.online.close()
+        if trail is None or again.ops != history.ops[: len(again.ops)]:
+            return ["a second run with the same seed differed: something does not follow the seed"]
+        write_json(folder / TRAIL, trail)
+    except Exception as error:
+        return [f"the steps that led there could not be traced: {type(error).__name__}: {error}"]
+    return []
 
 
 def _draw(

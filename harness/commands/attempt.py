@@ -25,7 +25,8 @@ from weaklink.harness.outcome import EXIT_BROKEN, RunResult, gist
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.reason import reason
 from weaklink.harness.run import run_plan
-from weaklink.harness.store import load_run, open_run, save_early
+from weaklink.harness.secrecy import Secrets
+from weaklink.harness.store import load_history, load_run, open_run, save_early
 from weaklink.systems import REGISTRY
 
 T = TypeVar("T")
@@ -134,8 +135,10 @@ def attempt(
     except (Exception, SystemExit) as error:  # a system of the user's own may want to exit
         if isinstance(error, UserError) and not isinstance(error, HistoryError):
             raise
-        what = str(error) if isinstance(error, WeaklinkError) else one_line(error)
+        secrets = Secrets(plan)
+        what = secrets.hidden(str(error) if isinstance(error, WeaklinkError) else one_line(error))
         log = write_traceback(folder or results)
+        secrets.hide_in([log] if log else [])
         outcome = broken(plan, started, folder, command, what)
         if folder is not None:
             with suppress(UserError):
@@ -148,7 +151,18 @@ def attempt(
                 outcome = replace(outcome, folder=folder)
         if folder is not None:
             save_early(folder, outcome)
+            if outcome.failure not in known:
+                _write_brief(folder, plan, outcome)
         return outcome
+
+
+def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
+    """The brief of a run that broke off. What broke the run may break this, too."""
+    from weaklink.harness.report import brief
+
+    with suppress(Exception):
+        history = load_history(folder, {})
+        brief.write(folder, plan, history, {}, {}, command=outcome.command, broke=outcome.notes[0])
 
 
 def outcome_of(outcome: RunResult | WorldError, plan: Plan, command: str) -> RunResult:

@@ -24,13 +24,13 @@ from weaklink.harness.causes import (
     Morning,
     morning,
 )
-from weaklink.harness.commands.shrink import SHRUNK, Smaller
+from weaklink.harness.commands.shrink import Smaller
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import PlanError, UserError
 from weaklink.harness.explore import VARIED, takes_any_nodes
 from weaklink.harness.outcome import EXIT_UNKNOWN, RunResult
 from weaklink.harness.plan.model import Plan
-from weaklink.harness.store import PLAN, ask_inside, decoded, delete, write_json
+from weaklink.harness.store import PLAN, SHRUNK, ask_inside, decoded, delete, write_json
 
 KEPT = 5  # examples of a failure
 FRESH = timedelta(days=7)  # for which all runs of a campaign are kept
@@ -171,7 +171,8 @@ def told(summary: Morning, failed: Mapping[str, FailedRuns], tried: Collection[s
             continue
         lines = {"cause": cause.name, "so far": cause.story}
         if one:
-            lines |= {"again": cause.command, "folder": str(cause.folder or "")}
+            lines |= {"again": cause.command, "brief": str(cause.brief or "")}
+            lines |= {"folder": str(cause.folder or "")}
             lines |= {"smaller": one.small.gain if one.small else ""}
         lines["see"] = cause.link
         details = (f"  {label:<8} {text}" for label, text in lines.items() if text)
