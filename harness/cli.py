@@ -293,6 +293,20 @@ def report(
 
 
 @app.command()
+def github(
+    results: Results = Path("results"),
+    pictures: Annotated[
+        bool, typer.Option("--pictures", help="show pictures: they become a commit on no branch")
+    ] = False,
+    issues: Annotated[bool, typer.Option("--issues", help="file an issue for each cause")] = False,
+) -> int:
+    """Tell a GitHub job what the last night found: its summary, annotations and issues."""
+    from weaklink.harness.commands import github as commands
+
+    return commands.github(results, pictures=pictures, issues=issues)
+
+
+@app.command()
 def validate(plans: Plans, driver: Driver = None, set_: Sets = None) -> int:
     """Look for mistakes in plans, without running them."""
     from weaklink.harness.commands import listing

@@ -35,7 +35,7 @@ QUICK = r"weaklink (check|run majority)"
 # What these print depends on the machine.
 VARIES = r"live|examples/|known|shell|doctor|chaos|jetstream"
 BEFORE = {  # what a command needs, by its words: another command
-    r"latest": "weaklink run plans/toy-split-brain.yaml",
+    r"latest|weaklink github": "weaklink run plans/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
     r"< commands": "echo nodes > commands",
 }

@@ -25,6 +25,8 @@ jobs:
           key: results-${{ matrix.name }}-${{ github.run_id }}
           restore-keys: results-${{ matrix.name }}-
       - run: ${{ matrix.run }}
+      - if: always() && matrix.name != 'tests'
+        run: .venv/bin/weaklink github
       - if: always()
         uses: actions/cache/save@v4
         with:

@@ -109,6 +109,17 @@ def remember(failed: Mapping[str, FailedRuns], results: Path, unseen: Collection
         say(f"failures cannot be remembered: {error}", err=True)
 
 
+def link(results: Path, name: str, address: str) -> None:
+    """Remember where a failure is reported. Raises UserError."""
+    try:
+        with _alone(results):
+            known = _load(results / FAILURES)
+            known.setdefault(name, Failure()).link = address
+            write_json(results / FAILURES, known)
+    except OSError as error:
+        raise UserError(f"{results / FAILURES}: {error.strerror}") from None
+
+
 @contextmanager
 def _alone(folder: Path) -> Iterator[None]:
     """Whoever else wants to write there waits."""

@@ -69,10 +69,15 @@ def summary(morning: Morning, links: Links, notes: list[str]) -> str:
         f"| {night.unknown:,} | {night.broken:,} |"
         for night in morning.nights[::-1][:NIGHTS]
     ]
-    head = ["| night | runs | passed | failed | unknown | not finished |", "|:--" + "|--:" * 5 + "|"]
+    head = [
+        "| night | runs | passed | failed | unknown | not finished |",
+        "|:--" + "|--:" * 5 + "|",
+    ]
     parts += ["### The last nights", "\n".join(head + rows)]
     if links.run:
-        parts.append(f"For all of it, [download the results]({links.run}#artifacts) and open `index.html`.")
+        parts.append(
+            f"For all of it, [download the results]({links.run}#artifacts) and open `index.html`."
+        )
     return "\n\n".join(parts) + "\n"
 
 
@@ -87,7 +92,9 @@ def _in_full(cause: Cause, links: Links) -> list[str]:
         text = issue(cause, links)
         how = "Copy this text"
         if links.repository:
-            new = f"{links.repository}/issues/new?{urlencode({'title': text.title}, quote_via=quote)}"
+            new = (
+                f"{links.repository}/issues/new?{urlencode({'title': text.title}, quote_via=quote)}"
+            )
             how = f"[Open an issue]({new}) and paste this text"
         parts += [
             "<details><summary>The text of an issue</summary>",
