@@ -23,15 +23,24 @@ import os
 import shutil
 import subprocess
 import sys
+from datetime import datetime
 from pathlib import Path
 from random import Random
 
 import msgspec
 import yaml
 from msgspec import Struct
+from msgspec.structs import replace
 
-from weaklink.bugs.command import ROOT, Planted, _all_of, _plans_of
+from weaklink.harness import build, run
+from weaklink.harness.clock import duration
+from weaklink.harness.commands import shrink
+from weaklink.harness.contracts.workload import Variant
+from weaklink.harness.report import latency, rate, timeline
+from weaklink.harness.report.brief import SHRINKING, Shrinking, tell_shrinking
+from weaklink.harness.store import decoded
 
+ROOT = Path(__file__).resolve().parents[1]
 EACH = 5  # bugs that invariants find, and others
 SEEDS = 300  # runs in which a bug has to show
 SOURCE = ("checker", "harness", "nemesis", "plans", "src", "systems", "workloads")
@@ -79,7 +88,7 @@ def drawn(seed: int) -> list[Bug]:
 def copy_with(edits: list[Edit], source: Path) -> list[str]:
     """Copy the source, and write a bug into it. Returns the functions that were changed."""
     shutil.rmtree(source, ignore_errors=True)
-    ignore = shutil.ignore_patterns("__pycache__", "*.egg-info", "bugs", "papers")
+    ignore = shutil.ignore_patterns("*.egg-info", "bugs", "papers")
     for name in SOURCE:
         shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=ignore)
     for name in WORDS:
@@ -100,98 +109,71 @@ def _function_at(text: str, line: int) -> str:
     return ".".join(n.name for n in around if n.lineno <= line <= (n.end_lineno or 0)) or "(top)"
 
 
-def python(source: Path, code: str, *words: object) -> str:
-    """Run code with the copy as `weaklink`, and return what it printed. What is compiled is kept
-    beside the copy, for the next one."""
-    cache = str(source.parent / "compiled")
-    env = {
-        "PYTHONPATH": str(source / "src"),
-        "PYTHONPYCACHEPREFIX": cache,
-        "NUMBA_CACHE_DIR": cache,
-    }
-    command = [sys.executable, "-c", code, *map(str, words)]
-    return subprocess.run(
-        command, cwd=source, env=os.environ | env, stdout=subprocess.PIPE, text=True, check=False
-    ).stdout
-
-
-def hunt(source: Path, bug: Planted) -> Path:
-    """The folder of the copy's first failing run, among those that `weaklink bugs` tries.
-    The plans get a name that says nothing, and no title."""
-    paths = []
-    for number, name in enumerate(bug.variant.plans, 1):
+def plans_in(source: Path, bug: Variant) -> list[str]:
+    """Write the plans that hunt a bug into the copy, with a name that says nothing."""
+    names = []
+    for number, name in enumerate(bug.plans, 1):
         plan = yaml.safe_load((ROOT / "plans" / f"{name}.yaml").read_text())
         system = plan["system"] if isinstance(plan["system"], dict) else {"name": plan["system"]}
-        plan |= {"name": "nightly", "title": "", "description": ""}
-        plan["system"] = system | dict(bug.variant.options)
-        paths.append(source / f"nightly{number}.yaml")
-        paths[-1].write_text(yaml.safe_dump(plan))
-    said = python(source, _HUNT, SEEDS, *paths)
-    for path in paths:
-        path.unlink()
-    assert said, f"the copy in {source} does not fail"
-    return source / said.strip()
+        plan |= {"name": "nightly", "title": "", "description": "", "driver": "sim"}
+        plan["system"] = system | dict(bug.options)
+        names.append(f"nightly{number}.yaml")
+        (source / names[-1]).write_text(yaml.safe_dump(plan))
+    return names
 
 
-_CLI = "from weaklink.harness.cli import main; main()"
-_AGAIN = """
-import sys
-from datetime import datetime
-from pathlib import Path
-from weaklink.harness import build, run, store
-from weaklink.harness.report.brief import SHRINKING, Shrinking, tell_shrinking
-
-path, now = Path(sys.argv[1]), datetime.now().astimezone()
-again = f"weaklink run {path}"
-outcome = run.run_plan(build.load_plan(path), results=Path("results"), started=now, command=again)
-tell_shrinking(outcome.folder, store.decoded(path.with_name(SHRINKING), Shrinking))
-"""
-_HUNT = """
-import sys
-from datetime import datetime
-from pathlib import Path
-from msgspec.structs import replace
-from weaklink.harness import build, run
-
-run._draw = run._keep_trail = lambda *_: []  # only the smallest plan's brief is read
-plans = [build.load_plan(Path(path), ["driver=sim", "test_count=1"]) for path in sys.argv[2:]]
-for n in range(int(sys.argv[1])):
-    plan = replace(plans[n % len(plans)], seed=n // len(plans) + 1)
+def fail(budget: str, *names: str) -> None:
+    """In the copy: run these plans with the seeds that `weaklink bugs` tries until one fails, and
+    shrink it, unless that was done before. Then run the smallest plan for its brief. To save time,
+    nothing else is drawn."""
+    for picture in (timeline, latency, rate):
+        picture.draw = lambda *_, **__: None
+    drawing = run._draw, run._keep_trail
+    run._draw = run._keep_trail = lambda *_: []
+    shrink.carry_out = lambda do, plans, *_: [(0, plan, do(plan)) for plan in plans]
+    results, now = Path("results"), datetime.now().astimezone()
+    plans = [build.load_plan(Path(name), ["test_count=1"]) for name in names]
+    for number in range(0 if results.exists() else SEEDS):
+        plan = replace(plans[number % len(plans)], seed=number // len(plans) + 1)
+        outcome = run.run_plan(plan, results=results, started=now, keep="wrong")
+        if any(one.verdict == "invalid" != one.expected for one in outcome.results.values()):
+            shrink.smaller(outcome.folder, duration(budget), results)
+            break
+    (path,) = results.glob("nightly/2*/shrunk.yaml")  # or the copy does not fail
+    run._draw, run._keep_trail = drawing
+    command = f"weaklink run {path}"
     now = datetime.now().astimezone()
-    outcome = run.run_plan(plan, results=Path("results"), started=now, keep="wrong")
-    if any(one.verdict == "invalid" != one.expected for one in outcome.results.values()):
-        print(outcome.folder)
-        break
-"""
+    outcome = run.run_plan(build.load_plan(path), results=results, started=now, command=command)
+    tell_shrinking(outcome.folder, decoded(path.with_name(SHRINKING), Shrinking))
 
 
 def make(bug: Bug, edits: list[Edit], case: Path, kept: Path, budget: str) -> dict[str, object]:
-    """Make one folder, and return its answer. Runs are moved to `kept`; where that has a smallest
-    plan already, it is only run again."""
-    source, planted = (
-        case.parent / WORK / "source",
-        _all_of(bug.system, _plans_of(bug.system))[bug.name],
-    )
-    functions = copy_with(edits, source)
-    results = source / "results"
+    """Make one folder, and return its answer. Its runs are moved to `kept`."""
+    from weaklink.bugs.command import _all_of, _plans_of  # which the copy has not
+
+    source = case.parent / WORK
+    planted = _all_of(bug.system, _plans_of(bug.system))[bug.name].variant
+    functions, results = copy_with(edits, source), source / "results"
+    names = plans_in(source, planted)
     if kept.exists():
-        shutil.move(kept, results)
-        (smallest,) = results.glob("nightly/2*/shrunk.yaml")
-        python(source, _AGAIN, smallest.relative_to(source))
-    else:
-        first = hunt(source, planted)
-        python(source, _CLI, "shrink", str(first.relative_to(source)), "--budget", budget)
-    run = (results / "latest").resolve()
-    brief = json.loads((run / "brief.json").read_text())
-    shutil.rmtree(case, ignore_errors=True)
+        shutil.copytree(kept, results, symlinks=True)
+    code = "import sys, briefs; briefs.fail(*sys.argv[1:])"
+    env = os.environ | {"PYTHONPATH": os.pathsep.join([str(source / "src"), str(ROOT / "bench")])}
+    subprocess.run([sys.executable, "-c", code, budget, *names], cwd=source, env=env, check=True)
+    folder = (results / "latest").resolve()
+    brief = json.loads((folder / "brief.json").read_text())
+    assert bug.name not in (folder / "brief.md").read_text(), f"{folder} gives the bug away"
+    for old in (case, kept):
+        shutil.rmtree(old, ignore_errors=True)
     for name in filter(None, ("brief.md", "brief.json", brief["picture"])):
         (case / "brief" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(run / name, case / "brief" / name)
-    assert bug.name not in (run / "brief.md").read_text(), f"{run} gives the bug away"
+        shutil.copy(folder / name, case / "brief" / name)
     shutil.move(results, kept)
-    for path in shutil.move(source, case / "source").rglob("*"):  # or a file's date would tell
+    ignore = shutil.ignore_patterns("__pycache__", *names)
+    shutil.copytree(source, case / "source", symlinks=True, ignore=ignore)
+    for path in case.rglob("*"):  # or a file's date would tell
         os.utime(path, (1e9, 1e9), follow_symlinks=False)
-    told = {"bug": f"{bug.room}/{bug.name}", "breaks": planted.variant.breaks}
+    told = {"bug": f"{bug.room}/{bug.name}", "breaks": planted.breaks}
     return told | {"functions": functions, "found_by": brief["check"], "edits": edits}
 
 

@@ -63,7 +63,7 @@ class _Picture:
         rows: list[tuple[Nanos, Step | str]] = [(f.start, f"{f.label} begins") for f in faults]
         rows += [(f.end, f"{f.label} ends") for f in faults if f.ended and f.end <= last]
         rows = sorted([*rows, *((step.time, step) for step in steps)], key=lambda row: row[0])
-        ys = [top]
+        ys: list[float] = [top]
         for _, row in rows:
             ys.append(ys[-1] + GAP + LINE * (len(_lines(row)) if isinstance(row, Step) else 1))
         self.figure = figure(WIDTH, ys[-1] + 8)

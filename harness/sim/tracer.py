@@ -263,7 +263,7 @@ def _attributes(part: Any) -> Iterable[tuple[Any, Any]]:
     if isinstance(part, Random):
         return ()
     with suppress(TypeError):
-        return vars(part).items()
+        return list(vars(part).items())
     names = getattr(part, "__struct_fields__", None) or getattr(part, "__slots__", ())
     return [(name, getattr(part, name, None)) for name in names]
 
