@@ -23,9 +23,11 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from datetime import datetime
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import msgspec
 import yaml
@@ -130,6 +132,7 @@ def fail(budget: str, *names: str) -> None:
         picture.draw = lambda *_, **__: None
     drawing = run._draw, run._keep_trail
     run._draw = run._keep_trail = lambda *_: []
+    shrink.time = SimpleNamespace(monotonic=time.process_time)  # a busy machine shrinks as far
     shrink.carry_out = lambda do, plans, *_: [(0, plan, do(plan)) for plan in plans]
     results, now = Path("results"), datetime.now().astimezone()
     plans = [build.load_plan(Path(name), ["test_count=1"]) for name in names]
@@ -183,7 +186,7 @@ def main() -> None:
     parser.add_argument("seed", type=int)
     parser.add_argument("folder", type=Path)
     parser.add_argument("answers", type=Path)
-    parser.add_argument("--budget", default="20s", help="for shrinking each failure")
+    parser.add_argument("--budget", default="20s", help="of the processor, to shrink each failure")
     parser.add_argument("--again", action="store_true")
     parser.add_argument("--only", type=int, nargs="*", help="the numbers of some of the cases")
     args = parser.parse_args()

@@ -59,7 +59,7 @@ class Traced(Struct):
     """A step as it was seen. `given` is the message, the timer's name, the stored records or the
     operation. `cause` is the number of the step that sent the message. `changes` has the old and
     the new value of each field of the core that changed. `arrived` has those of the `effects`, by
-    their place, whose message arrived."""
+    their place, whose message arrived; a step that `is_late` was too near the end to tell."""
 
     time: Nanos
     node: NodeId
@@ -71,6 +71,7 @@ class Traced(Struct):
     changes: Mapping[str, tuple[Any, Any]] = {}
     functions: Sequence[str] = ()
     arrived: set[int] = set()
+    is_late: bool = False
 
 
 class Step(Struct, frozen=True):
@@ -111,10 +112,10 @@ def to_invariant(steps: Sequence[Traced], suspects: Sequence[int], sentence: str
     words = re.findall(r"[\w-]+", what)
     last = min(suspects, key=lambda i: ([*words, steps[i].node].index(steps[i].node), -i))
     nodes = {steps[last].node} | {step.node for step in steps}.intersection(words)
-    chosen = {last: "the invariant is broken after this step"}
+    chosen = {last: f"after this step: {what}"}
     _add(chosen, _chain(steps, last))
     _add(chosen, _restarts(steps, nodes))
-    _add(chosen, islice(_reaching(steps, {int(w) for w in words if w.isdecimal()}, nodes), NAMED))
+    _add(chosen, islice(_reaching(steps, set(words), nodes), NAMED))
     _add(chosen, _seldom(steps, nodes, chosen))
     return chosen
 
@@ -130,10 +131,11 @@ def to_operations(steps: Sequence[Traced], calls: Sequence[Call]) -> dict[int, s
             continue
         is_first = call is calls[0]
         _add(chosen, [(last, "this answer is wrong" if is_first else "")])
-        _add(chosen, islice(_chain(steps, last), CHAIN if is_first else 2))
-        _add(chosen, islice(_requests(steps, call, last), 2 if is_first else 1))
+        _add(chosen, islice(_chain(steps, last), 4 if is_first else 1))
+        _add(chosen, islice(_requests(steps, call, last), 4 if is_first else 2))
         if is_first:
             nodes = {steps[i].node for i in chosen}
+            _add(chosen, islice(_touching(steps[:last], call, steps[last].source), 2))
     before = steps[: max(chosen, default=0) + 1]
     _add(chosen, _restarts(before, nodes))
     _add(chosen, _seldom(before, nodes, chosen))
@@ -148,7 +150,7 @@ def in_words(steps: Sequence[Traced], chosen: Mapping[int, str]) -> tuple[Step, 
     told = []
     for i, number in numbers.items():
         step = steps[i]
-        names = sorted(step.changes, key=lambda name: ("[" in name, changing[_ANY.sub("", name)]))
+        names = sorted(step.changes, key=lambda n: (_is_detail(n), changing[_ANY.sub("", n)]))
         changed = [f"{n} {' → '.join(show(v, 70) for v in step.changes[n])}" for n in names]
         rarest = sorted(step.functions, key=often.__getitem__)[:FUNCTIONS]
         ran = [f for f in step.functions if f in rarest and often[f] <= max(COMMON * len(steps), 9)]
@@ -201,12 +203,23 @@ def _completes(step: Traced, call: Call) -> bool:
 
 
 def _requests(steps: Sequence[Traced], call: Call, last: int) -> Iterator[tuple[int, str]]:
-    """The steps in which a node got a message of an operation's client, the latest first."""
+    """The steps in which a node got a message of an operation's client, each with the step that
+    sent it; the latest first."""
     for i in range(last, -1, -1):
         if steps[i].time < call.invoke.time:
             return
-        if steps[i].source == steps[last].node:
+        if steps[i].source == steps[last].node and (steps[i].effects or steps[i].changes):
             yield i, ""
+            if (cause := steps[i].cause) is not None:
+                yield cause, ""
+
+
+def _touching(steps: Sequence[Traced], call: Call, node: NodeId) -> Iterator[tuple[int, str]]:
+    """The steps in which a node changed what it has under an operation's key, the latest first."""
+    part = f"[{call.invoke.key}]"
+    for i in reversed(range(len(steps))):
+        if steps[i].node == node and any(part in name for name in steps[i].changes):
+            yield i, f"changes key {call.invoke.key}"
 
 
 def _restarts(steps: Sequence[Traced], nodes: set[NodeId]) -> Iterator[tuple[int, str]]:
@@ -225,16 +238,19 @@ def _writes(step: Traced, node: NodeId) -> bool:
 
 
 def _reaching(
-    steps: Sequence[Traced], numbers: set[int], nodes: set[NodeId]
+    steps: Sequence[Traced], words: set[str], nodes: set[NodeId]
 ) -> Iterator[tuple[int, str]]:
-    """The steps in which a field reached or fell below one of these numbers, unless it does so
-    often: first the steps of these nodes, then the others, the latest first."""
+    """The steps in which a field reached or fell below a number among these words, unless it does
+    so often: first the steps of these nodes, then the others, the latest first. A small number
+    counts only for a field that is named among the words, too."""
+    numbers = {int(word) for word in words if word.isdecimal() and len(word) < 20}
     found: dict[tuple[NodeId, str, int], list[int]] = {}
     for i, step in enumerate(steps):
         for name, (old, new) in step.changes.items():
             if type(old) in (int, Length) and type(new) is type(old):
                 for number in numbers:
-                    if min(old, new) < number <= max(old, new) and (number > 9 or "[" not in name):
+                    is_meant = number > 9 or name.rpartition(".")[2] in words
+                    if is_meant and min(old, new) < number <= max(old, new) < 10 * number:
                         found.setdefault((step.node, name, number), []).append(i)
     whys = {
         i: f"{name} {'reaches' if steps[i].changes[name][1] >= number else 'falls below'} {number}"
@@ -249,15 +265,20 @@ def _seldom(
     steps: Sequence[Traced], nodes: set[NodeId], chosen: Iterable[int]
 ) -> Iterator[tuple[int, str]]:
     """Steps that ran code which seldom runs, and which no step that is shown has run. The latest
-    come first; those of other nodes than these count as twice as old."""
+    come first; those of other nodes than these count as five times as old."""
     often = _how_often(steps)
     left = {f for f, count in often.items() if count <= max(SELDOM * len(steps), 2)}
     left -= {f for i in chosen for f in steps[i].functions}
-    age = {i: (len(steps) - i) * (1 if s.node in nodes else 2) for i, s in enumerate(steps)}
+    age = {i: (len(steps) - i) * (1 if s.node in nodes else 5) for i, s in enumerate(steps)}
     for i in sorted(age, key=age.__getitem__):
-        if left.intersection(steps[i].functions) and steps[i].kind != START:
+        if left.intersection(steps[i].functions) and _matters(steps[i]):
             left -= set(steps[i].functions)
             yield i, ""
+
+
+def _matters(step: Traced) -> bool:
+    """Whether a step may have had consequences. Restarts are chosen by themselves."""
+    return step.kind != START and bool(step.changes or step.arrived)
 
 
 def _how_often(steps: Sequence[Traced]) -> Counter[str]:
@@ -265,6 +286,10 @@ def _how_often(steps: Sequence[Traced]) -> Counter[str]:
 
 
 # In words
+
+
+def _is_detail(field: str) -> bool:
+    return "[" in field or field.count(".") > 2
 
 
 def _got(step: Traced) -> str:
@@ -287,7 +312,11 @@ def _did(step: Traced) -> list[str]:
     said = ""
     for place, effect in enumerate(step.effects):
         if isinstance(effect, Send):
-            to = effect.to if place in step.arrived else f"{effect.to} (not received)"
+            to = (
+                effect.to
+                if place in step.arrived or step.is_late
+                else f"{effect.to} (not received)"
+            )
             sends = f"sends {show(effect.message)} to "
             did.append(f"{did.pop()}, {to}" if sends == said else sends + to)
             said = sends

@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping, Sequence
+from functools import cache
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 from urllib.parse import quote
 
 from msgspec import UNSET, Meta, Struct
@@ -44,6 +45,9 @@ from weaklink.harness.report.words import (
 )
 from weaklink.harness.store import BRIEF, SHRUNK, decoded, write_json, write_whole
 from weaklink.harness.trail import Step, load_trail
+
+if TYPE_CHECKING:
+    from jinja2 import Template
 
 MARKDOWN, JSON, PAGE = BRIEF, "brief.json", "brief.html"
 SHRINKING = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
@@ -343,7 +347,7 @@ def _around(lines: Sequence[LogLine], time: Nanos) -> tuple[LogLine, ...]:
             counts[line.node] = counts.get(line.node, 0) + 1
             before += [line] if counts[line.node] <= EACH else []
     after = [line for line in lines if time < line.time <= time + SECOND][:AFTER]
-    shown = [*reversed(before), *after]
+    shown = {(one.node, one.time, one.text): one for one in (*reversed(before), *after)}.values()
     return tuple(replace(line, text=visible(line.text[:WIDE])) for line in shown)
 
 
@@ -353,21 +357,26 @@ def _around(lines: Sequence[LogLine], time: Nanos) -> tuple[LogLine, ...]:
 def _markdown(folder: Path, brief: Brief, name: str) -> str:
     """The brief as Markdown, whose links to other briefs lead to files of this name. Every value
     is escaped: it may be a stranger's."""
-    templates = environment().overlay(autoescape=False, finalize=None)
-    templates.filters |= {"text": _text, "code": _code, "block": _block, "at": at_time}
-    templates.filters |= {"nodes": _nodes, "link": quote}
     shrinking, smallest, other = brief.shrinking, "", ""
     if shrinking is not None:
         is_first = shrinking.first == folder.resolve().name
         smallest = shlex.join(["weaklink", "run", str(folder / SHRUNK)]) if is_first else ""
         other = f"../{shrinking.smallest if is_first else shrinking.first}/{name}"
-    text = templates.get_template("brief.md.j2").render(
+    text = _template().render(
         brief=brief,
         smallest=smallest,
         other=other if other and (folder / other).is_file() else "",
         logs="\n".join(f"{at_time(one.time):>9} {one.node}: {one.text}" for one in brief.logs),
     )
     return text.rstrip() + "\n"
+
+
+@cache
+def _template() -> Template:
+    templates = environment().overlay(autoescape=False, finalize=None)
+    templates.filters |= {"text": _text, "code": _code, "block": _block, "at": at_time}
+    templates.filters |= {"nodes": _nodes, "link": quote}
+    return templates.get_template("brief.md.j2")
 
 
 def _text(value: Any) -> str:

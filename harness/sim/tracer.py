@@ -17,7 +17,7 @@ from typing import Any, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import Nanos
+from weaklink.harness.clock import MS, Nanos
 from weaklink.harness.contracts.driver import Ending, Setup, Steps
 from weaklink.harness.contracts.protocol import Core, Dump, Effect, NodeId, Send
 from weaklink.harness.contracts.system import Invariants, System, plain
@@ -41,6 +41,7 @@ from weaklink.harness.trail import (
 EVENTS = 8_000  # about so many before the failure are watched
 DEEP = 4  # levels of a core's parts whose fields are compared
 SMALL = 12  # items of a collection that are compared one by one
+FLIGHT = 50 * MS  # a message that takes longer counts as not received
 FLYING = 200  # messages on one link whose senders are remembered
 
 Fields = dict[str, Any]  # by their paths: "raft.log.base"
@@ -74,6 +75,8 @@ def retrace(setup: Setup, steps: Steps, first: Ending, calls: Sequence[Call]) ->
         return None
     if violation and traced:
         chosen = to_invariant(traced, tracer.suspects, violation)
+        for step in traced:  # it may have ended sooner, since it was checked more often
+            step.is_late |= step.time > traced[-1].time - FLIGHT
     else:
         chosen = to_operations(traced, calls)
     return Trail(in_words(traced, chosen))
@@ -129,7 +132,9 @@ class _Tracer:
             return call()
         if step.kind != START and self._unchecked:
             self.run.check()
-        before = self._fields.get(me) or _fields(old if step.kind == START else tap.core)
+        step.is_late = not any(a <= step.time <= b - FLIGHT for a, b in self._spans)
+        core = tap.core if me in self.run.nodes else None  # a client's fields only repeat its op
+        before = self._fields.get(me) or _fields(old if step.kind == START else core)
         step.cause = self._sender(step) if step.kind == MESSAGE else None
         number = len(self.steps)
         self.steps.append(step)
@@ -138,7 +143,7 @@ class _Tracer:
         except BaseException:
             self.suspects = [number]
             raise
-        after = self._fields[me] = _fields(tap.core)
+        after = self._fields[me] = _fields(core)
         step.changes = _changes(before, after, now) if before else {}
         if me in self.run.nodes:
             self._unchecked[me] = number

@@ -32,3 +32,9 @@ def test_run_that_breaks_off_names_its_own_folder_whoever_began_after_it(
     except KeyboardInterrupt as stopped:
         said = stopped.__notes__[0]
     assert f"{tmp_path}/{plan.name}/2" in said
+
+
+def test_run_that_breaks_off_has_a_brief(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("weaklink.harness.run._drive", lambda *_: {}["nothing"])
+    folder = attempt(load_plan(PLANS / "toy-split-brain.yaml"), results=tmp_path, command="").folder
+    assert folder and "could not be finished: KeyError" in (folder / "brief.md").read_text()
