@@ -451,11 +451,9 @@ def test_chaos_keeps_what_fails_under_a_cause_that_stays(capsys: Output) -> None
     code, first = campaign(1)
     _, second = campaign(2)
     assert code == 1
-    name = next(line for line in first.splitlines() if line.endswith(": 1 run, new"))
-    assert name.startswith("toy: linearizable: read of key # by process #")
-    assert re.search(
-        re.escape(name.removesuffix("new")) + r"since 20\d\d-.*, 2 times in all", second
-    )
+    name = next(line for line in first.splitlines() if line.startswith("  cause    toy: "))
+    assert "\nnew: " in first and "\nstill there: " in second
+    assert f"{name}\n  so far   Seen in 1 run in the last night, and in 2 since " in second
     assert "again    weaklink run plans/split.yaml --driver sim --seed 1" in first
     assert len([*Path("results/split").glob("2*/history.jsonl")]) == 2
 
