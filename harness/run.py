@@ -338,7 +338,7 @@ def _keep_trail(
         return []
     try:
         test = build.test(plan, lie)
-        again = Recorder(None, test.online, plan.variables)
+        again = Recorder(None, test.online, Secrets(plan))
         steps = Interpreter(test.generator, plan.concurrency, again)
         wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
         try:
