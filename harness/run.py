@@ -191,7 +191,7 @@ def run_plan(
         return replace(outcome, folder=None)
     if keep == "all" or (code != EXIT_OK and failure not in known):
         save_early(folder.path, outcome)  # drawing takes long, and may be stopped
-        if not has_processes and code != EXIT_OK:
+        if not has_processes and code != EXIT_OK and not secrets:  # messages may hold them
             notes += _keep_trail(folder.path, plan, lie, history, checked, outcome, ending)
         notes += _draw(folder.path, plan, history, checked, outcome)
         outcome = replace(outcome, notes=tuple(notes))

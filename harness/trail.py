@@ -42,7 +42,7 @@ MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # what a 
 
 MOST = 20  # steps of a trail
 CHAIN = 6  # steps back from message to message
-NAMED = 6  # steps that have to do with a number
+FEW = 6  # steps that are chosen by a guess of one kind
 OPERATIONS = 4  # whose messages are followed
 SELDOM = 0.03  # code runs seldom in less than this share of the steps
 COMMON = 0.3  # code that runs in more than this share is not named
@@ -115,7 +115,7 @@ def to_invariant(steps: Sequence[Traced], suspects: Sequence[int], sentence: str
     chosen = {last: f"after this step: {what}"}
     _add(chosen, _chain(steps, last))
     _add(chosen, _restarts(steps, nodes))
-    _add(chosen, islice(_reaching(steps, set(words), nodes), NAMED))
+    _add(chosen, islice(_reaching(steps, set(words), nodes), FEW))
     _add(chosen, _seldom(steps, nodes, chosen))
     return chosen
 
@@ -124,7 +124,6 @@ def to_operations(steps: Sequence[Traced], calls: Sequence[Call]) -> dict[int, s
     """The steps that led to these operations' answers, each with why it is shown. The first
     operation is the one that cannot be placed."""
     chosen: dict[int, str] = {}
-    nodes: set[NodeId] = set()
     for call in calls[:OPERATIONS]:
         last = next((i for i, step in enumerate(steps) if _completes(step, call)), None)
         if last is None:
@@ -134,11 +133,12 @@ def to_operations(steps: Sequence[Traced], calls: Sequence[Call]) -> dict[int, s
         _add(chosen, islice(_chain(steps, last), 4 if is_first else 1))
         _add(chosen, islice(_requests(steps, call, last), 4 if is_first else 2))
         if is_first:
-            nodes = {steps[i].node for i in chosen}
             _add(chosen, islice(_touching(steps[:last], call, steps[last].source), 2))
     before = steps[: max(chosen, default=0) + 1]
+    nodes = {steps[i].node for i in chosen}
     _add(chosen, _restarts(before, nodes))
-    _add(chosen, _seldom(before, nodes, chosen))
+    seldom = _seldom(before, nodes, chosen)
+    _add(chosen, islice(((i, why) for i, why in seldom if steps[i].node in nodes), FEW))
     return chosen
 
 
@@ -194,12 +194,7 @@ def _chain(steps: Sequence[Traced], last: int) -> Iterator[tuple[int, str]]:
 
 
 def _completes(step: Traced, call: Call) -> bool:
-    done = call.completion
-    return (
-        done is not None
-        and call.invoke.time <= step.time <= done.time
-        and any(type(e) is Complete and e.op.process == done.process for e in step.effects)
-    )
+    return any(type(e) is Complete and e.op.index == call.invoke.index for e in step.effects)
 
 
 def _requests(steps: Sequence[Traced], call: Call, last: int) -> Iterator[tuple[int, str]]:
@@ -277,8 +272,8 @@ def _seldom(
 
 
 def _matters(step: Traced) -> bool:
-    """Whether a step may have had consequences. Restarts are chosen by themselves."""
-    return step.kind != START and bool(step.changes or step.arrived)
+    """Whether a step changed a node. Restarts are chosen by themselves."""
+    return step.kind != START and bool(step.changes)
 
 
 def _how_often(steps: Sequence[Traced]) -> Counter[str]:

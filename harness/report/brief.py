@@ -55,6 +55,7 @@ SHRINKING = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
 OPERATIONS, FAULTS, SEEN, NOTES = 12, 8, 8, 8  # at most, of each
 BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node before it
 WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
+_SIGNS = {"ok": "✓", "fail": "✗", "info": "?"}
 _WHEN = re.compile(r"\b(?:at|from) (\d+(?:\.\d+)? m?s)\b")
 _MARKUP = re.compile(r"[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]")
 
@@ -285,8 +286,18 @@ def _in_full(call: Call) -> str:
     if "…" not in short and not re.search(r"\+\d", short):
         return short
     value = call.invoke.value if done is None or done.value is None else done.value
-    error = "" if done is None or done.error is UNSET else f", error {show_value(done.error, WIDE)}"
-    return f"{short}; in full: {show_value(value, WIDE)}{error}"
+    if call.invoke.f in ("txn", "multi") and isinstance(value, list | tuple):
+        parts = (part if isinstance(part, list | tuple) else [part] for part in value[:OPERATIONS])
+        said = "; ".join(
+            " ".join(show_value(v, 48) for v in part if v is not None) for part in parts
+        )
+    else:
+        asked = (
+            "" if call.invoke.value in (None, value) else f"{show_value(call.invoke.value, 80)} "
+        )
+        said = f"{asked}{'' if value == call.invoke.value else '→ '}{show_value(value, WIDE // 2)}"
+    error = "" if done is None or done.error is UNSET else f" {show_value(done.error, WIDE)}"
+    return f"{clean(call.invoke.f)} {said} {_SIGNS[outcome(call)]}{error}"
 
 
 def _contradiction(
