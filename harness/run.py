@@ -328,7 +328,7 @@ def _keep_trail(
 ) -> list[str]:
     """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
     a note, never a verdict."""
-    from weaklink.harness.report.lanes import index_calls
+    from weaklink.harness.report.lanes import index_calls, seen_in
     from weaklink.harness.sim.tracer import retrace
 
     anomalies = results[next(iter(decisive(outcome.results)))].anomalies
@@ -341,8 +341,9 @@ def _keep_trail(
         again = Recorder(None, test.online, Secrets(plan))
         steps = Interpreter(test.generator, plan.concurrency, again)
         wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
+        seen = seen_in(anomalies[0], history) if anomalies else []
         try:
-            trail = retrace(test.setup, steps, ending, wrong)
+            trail = retrace(test.setup, steps, ending, wrong, seen[-2:])
         finally:
             if test.online:
                 test.online.close()

@@ -120,16 +120,23 @@ def to_invariant(steps: Sequence[Traced], suspects: Sequence[int], sentence: str
     return chosen
 
 
-def to_operations(steps: Sequence[Traced], calls: Sequence[Call]) -> dict[int, str]:
-    """The steps that led to these operations' answers, each with why it is shown. The first
-    operation is the one that cannot be placed."""
+def to_operations(
+    steps: Sequence[Traced], calls: Sequence[Call], seen: Sequence[Op]
+) -> dict[int, str]:
+    """The steps that led to these operations' answers and to what clients have `seen`, each with
+    why it is shown. The first operation is the one that cannot be placed."""
     chosen: dict[int, str] = {}
+    for i, step in enumerate(steps):
+        if any(_sees(step, op) for op in seen):
+            _add(
+                chosen, [(i, "the check points at what is seen here"), *islice(_chain(steps, i), 1)]
+            )
     for call in calls[:OPERATIONS]:
         last = next((i for i, step in enumerate(steps) if _completes(step, call)), None)
         if last is None:
             continue
         is_first = call is calls[0]
-        _add(chosen, [(last, "this answer is wrong" if is_first else "")])
+        _add(chosen, [(last, "the check points at this answer" if is_first else "")])
         _add(chosen, islice(_chain(steps, last), 4 if is_first else 1))
         _add(chosen, islice(_requests(steps, call, last), 4 if is_first else 2))
         if is_first:
@@ -195,6 +202,11 @@ def _chain(steps: Sequence[Traced], last: int) -> Iterator[tuple[int, str]]:
 
 def _completes(step: Traced, call: Call) -> bool:
     return any(type(e) is Complete and e.op.index == call.invoke.index for e in step.effects)
+
+
+def _sees(step: Traced, line: Op) -> bool:
+    lines = (effect.op for effect in step.effects if type(effect) is Observe)
+    return step.time == line.time and any(op.f == line.f for op in lines)
 
 
 def _requests(steps: Sequence[Traced], call: Call, last: int) -> Iterator[tuple[int, str]]:

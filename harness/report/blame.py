@@ -135,8 +135,10 @@ def ruled_out(
     """Other explanations that this run has evidence against, each with that evidence."""
     verdicts = {name: one.verdict for name, one in judged.items()}
     begun = [e for e in events(history) if (kind := kind_of(e.f)) and e.f in kind.starts]
-    if judged and not begun:
-        yield "A fault: none was injected."
+    if not begun:
+        yield from ["A fault: none was injected."] if judged else []
+    elif anomaly is not None and anomaly.verified and anomaly.window[1] < begun[0].asked:
+        yield "A fault: none had begun yet."
     elif verdicts.get("faults") == VALID and all(e.state == "installed" for e in begun):
         yield f"Faults that did not happen: all were confirmed ({several(len(begun), 'fault')})."
     if anomaly is not None and history.timed and history.in_order:

@@ -18,18 +18,18 @@ from msgspec import UNSET, Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.build import system_name
-from weaklink.harness.clock import SECOND, Nanos, duration
+from weaklink.harness.clock import MS, SECOND, Nanos, duration
 from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.fault_interval import OUT, FaultInterval, bands, events, taken_out
 from weaklink.harness.history import Call, History
 from weaklink.harness.node_log import LogLine, log_lines
-from weaklink.harness.op import WATCH
+from weaklink.harness.op import OK, WATCH
 from weaklink.harness.outcome import Judged, decisive, gist, headline
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report import blame
 from weaklink.harness.report.blame import Blame
-from weaklink.harness.report.lanes import core_of, index_calls
+from weaklink.harness.report.lanes import core_of, index_calls, seen_in
 from weaklink.harness.report.notes import INVARIANTS, planted
 from weaklink.harness.report.page import environment, proof, style
 from weaklink.harness.report.text import why_in_order
@@ -39,6 +39,8 @@ from weaklink.harness.report.words import (
     describe,
     node_of,
     outcome,
+    several,
+    show_error,
     show_value,
     visible,
     within,
@@ -52,12 +54,14 @@ if TYPE_CHECKING:
 MARKDOWN, JSON, PAGE = BRIEF, "brief.json", "brief.html"
 SHRINKING = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
 
-OPERATIONS, FAULTS, SEEN, NOTES = 12, 8, 8, 8  # at most, of each
+OPERATIONS, FAULTS, ERRORS, NOTES = 12, 8, 6, 8  # at most, of each
 BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node before it
 WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
 _SIGNS = {"ok": "✓", "fail": "✗", "info": "?"}
-_WHEN = re.compile(r"\b(?:at|from) (\d+(?:\.\d+)? m?s)\b")
-_MARKUP = re.compile(r"[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]")
+_WHEN = re.compile(r"\b(?:at|from) (\d{1,7}(?:\.\d{1,9})? m?s)\b")
+_MARKUP = re.compile(
+    r"(?P<code>(?<!`)`[^`\\]+`(?!`))|[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]"
+)
 
 
 class NodeState(Struct, frozen=True):
@@ -120,6 +124,7 @@ class Brief(Struct, frozen=True):
     check: str
     details: str
     run: str
+    driver: str
     blame: Blame
     command: str
     plan: str
@@ -129,6 +134,7 @@ class Brief(Struct, frozen=True):
     operations: tuple[Operation, ...] = ()
     contradiction: tuple[str, ...] = ()
     moment: Moment | None = None
+    errors: tuple[str, ...] = ()
     faults: tuple[Fault, ...] = ()
     earlier_faults: int = 0
     steps: tuple[Step, ...] = ()
@@ -170,6 +176,7 @@ def write(
         check=check,
         details=visible(details[:LONG]),
         run=f"{facts}, {len(history.calls):,} operations",
+        driver=plan.driver,
         blame=blame.for_verdict(check, wrong[check], anomaly, history, notes)
         if wrong
         else blame.for_break(broke),
@@ -180,6 +187,7 @@ def write(
         operations=_operations(anomaly, calls, history, faults) if anomaly else (),
         contradiction=_contradiction(anomaly, calls, history) if anomaly else (),
         moment=None if anomaly else _moment(history, faults, time, time),
+        errors=() if anomaly or check == INVARIANTS else _errors(history),
         faults=tuple(_fault(fault, history) for fault in before[-FAULTS:]),
         earlier_faults=max(len(before) - FAULTS, 0),
         steps=trail.steps if trail and (anomaly or check == INVARIANTS) else (),
@@ -227,12 +235,13 @@ def _save(folder: Path, brief: Brief) -> None:
 def _time_of(
     anomaly: Anomaly | None, calls: Mapping[int, Call], cause: str, history: History
 ) -> Nanos:
-    """When the failure showed: by its operation, by its words, or else at the end."""
-    if anomaly is not None and anomaly.at in calls:
-        return max(_end(calls[anomaly.at]), anomaly.until or 0)
+    """When the failure showed: by its operation and by its words, or else at the end."""
     first, _, stopped = cause[:LONG].partition("; the run was stopped")
     said = _WHEN.search(stopped or first.partition("\n")[0])
-    return duration(said[1].replace(" ", "")) + SECOND // 2_000 if said else history.end
+    times = [duration(said[1].replace(" ", "")) + MS // 2] if said else []  # it was rounded
+    if anomaly is not None and anomaly.at in calls:
+        times += [_end(calls[anomaly.at]), anomaly.until or 0]
+    return max(times, default=history.end)
 
 
 def _end(call: Call) -> Nanos:
@@ -285,7 +294,8 @@ def _in_full(call: Call) -> str:
     short, done = describe(call), call.completion
     if "…" not in short and not re.search(r"\+\d", short):
         return short
-    value = call.invoke.value if done is None or done.value is None else done.value
+    is_asked = done is None or done.value is None or call.invoke.f == "multi"
+    value = call.invoke.value if is_asked or done is None else done.value
     if call.invoke.f in ("txn", "multi") and isinstance(value, list | tuple):
         parts = (part if isinstance(part, list | tuple) else [part] for part in value[:OPERATIONS])
         said = "; ".join(
@@ -309,8 +319,10 @@ def _contradiction(
     lines = [line.strip() for line in why_in_order(anomaly, {i: n for n, i in enumerate(core, 1)})]
     if left := len({*anomaly.core, anomaly.at}) - len(core) + anomaly.more:
         lines.append(f"{left:,} more operations are part of the contradiction")
-    seen = [op for op in history.ops if op.index in anomaly.seen[:SEEN]] if anomaly.seen else []
-    lines += [f"seen at {at_time(op.time)}: {op.f} {show_value(op.value, WIDE)}" for op in seen]
+    seen = seen_in(anomaly, history)
+    lines += [
+        f"a client saw {op.f} {show_value(op.value, WIDE)} at {at_time(op.time)}" for op in seen
+    ]
     return (*lines, *(clean(note)[: 2 * WIDE] for note in anomaly.notes[:NOTES]))
 
 
@@ -336,6 +348,24 @@ def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end
         has_term = isinstance(term, int) and term > 0
         states.append(NodeState(node, clean(str(role or "")), term if has_term else None, hits))
     return Moment(end, tuple(states), tuple(clean(fault.label) for fault in during))
+
+
+def _errors(history: History) -> tuple[str, ...]:
+    """The commonest ways in which operations failed or stayed unknown, each with when."""
+    times: dict[str, list[Nanos]] = {}
+    for call in history.calls:
+        done = call.completion
+        if done is not None and done.type != OK:
+            error = (
+                done.error[0] if isinstance(done.error, list | tuple) and done.error else done.error
+            )
+            through = f" through {node_of(call)}" if node_of(call) else ""
+            why = "no reason" if error is UNSET else show_error(error, 80)
+            times.setdefault(f"{clean(done.f)}{through}: {why}", []).append(done.time)
+    return tuple(
+        f"{what} ({several(len(at), 'operation')}, {at_time(min(at))} to {at_time(max(at))})"
+        for what, at in sorted(times.items(), key=lambda item: -len(item[1]))[:ERRORS]
+    )
 
 
 def _fault(fault: FaultInterval, history: History) -> Fault:
@@ -391,12 +421,12 @@ def _template() -> Template:
 
 
 def _text(value: Any) -> str:
-    """Text on one line, in which nothing is markup.
+    """Text on one line, in which nothing is markup but `code`.
 
     >>> print(_text("read_all <b> [1, 2] [a](b) *x*"))
     read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
     """
-    text = _MARKUP.sub(r"\\\g<0>", clean(str(value)))
+    text = _MARKUP.sub(lambda found: found["code"] or f"\\{found[0]}", clean(str(value)))
     return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # or GitHub would call them
 
 

@@ -63,6 +63,12 @@ def index_calls(history: History, wanted: Collection[int] | None = None) -> dict
     return calls
 
 
+def seen_in(anomaly: Anomaly, history: History) -> list[Op]:
+    """The last few lines that complete nothing and bear on an anomaly, such as watch events."""
+    wanted = set(anomaly.seen)
+    return [op for op in history.ops if op.index in wanted][-MAX_CORE:] if wanted else []
+
+
 def core_of(anomaly: Anomaly, calls: Mapping[int, Call], most: int = MAX_CORE) -> list[int]:
     """The operations that contradict one another; of more than `most`, those nearest to the one
     that cannot be placed."""

@@ -51,9 +51,12 @@ class _Enough(BaseException):
     """Ends the run; no core may catch it."""
 
 
-def retrace(setup: Setup, steps: Steps, first: Ending, calls: Sequence[Call]) -> Trail | None:
+def retrace(
+    setup: Setup, steps: Steps, first: Ending, calls: Sequence[Call], seen: Sequence[Op]
+) -> Trail | None:
     """Run a test again whose `first` run broke an invariant, or else had these contradicting
-    operations. Returns the steps that led there; None where the invariant held this time."""
+    operations, on which these `seen` lines bear. Returns the steps that led there; None where the
+    invariant held this time."""
     end = first.figures["simulated_end"]
     before = (end + 1) * EVENTS // max(first.figures["events"], 1)
     spans = [(end - before, end)]
@@ -61,6 +64,7 @@ def retrace(setup: Setup, steps: Steps, first: Ending, calls: Sequence[Call]) ->
         ends = [(call.completion or call.invoke).time for call in calls[:OPERATIONS]]
         spans = [(max(c.invoke.time, t - before), t) for c, t in zip(calls, ends, strict=False)]
         spans.append((ends[0] - before, ends[0]))
+        spans += [(op.time - before // 4, op.time) for op in seen]
     tracer = _Tracer(setup, steps, spans)
     try:
         violation = tracer.run.drive(lambda status: None).violation
@@ -78,7 +82,7 @@ def retrace(setup: Setup, steps: Steps, first: Ending, calls: Sequence[Call]) ->
         for step in traced:  # it may have ended sooner, since it was checked more often
             step.is_late |= step.time > traced[-1].time - FLIGHT
     else:
-        chosen = to_operations(traced, calls)
+        chosen = to_operations(traced, calls, seen)
     return Trail(in_words(traced, chosen))
 
 

@@ -98,6 +98,16 @@ def test_a_node_whose_restart_broke_the_run_is_not_down(tmp_path: Path, builder:
     assert [(fault.end, fault.proof) for fault in told.faults] == [(2 * SECOND, "killed 1")]
 
 
+def test_a_failure_without_operations_says_which_errors_clients_got(
+    tmp_path: Path, builder: Builder
+) -> None:
+    for second in (3, 4, 5):
+        at = second * SECOND
+        builder.op(second, "write", 1, at - MS, at, "info", node="n2", error=["timeout", second])
+    told = written(tmp_path, {"availability": Result(INVALID, "deaf")}, builder.history())
+    assert told.errors == ("write through n2: timeout (3 operations, 3.000 s to 5.000 s)",)
+
+
 STALLED = "this command stood still for 9 s (stopped): no duration includes that"
 
 
@@ -152,7 +162,8 @@ def test_a_run_that_comes_out_as_expected_has_none(tmp_path: Path) -> None:
 
 
 def test_what_a_stranger_wrote_is_never_markup(tmp_path: Path) -> None:
-    evil = "<img src=x> ![a](http://e/x) [b](http://e) <http://e> *c* @you \x1b[2J `"
+    evil = "<img src=x> ![a](http://e/x) [b](http://e) <http://e> *c* @you \x1b[2J"
+    evil += " `a``<img>` \\`<img>` `"
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1/node.log").write_text(f"```\n{evil}\n````\n{evil}\n")
     results = {"a": Result(INVALID, evil), "b": Result(INVALID, f"x\n```\n{evil}")}

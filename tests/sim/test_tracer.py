@@ -63,6 +63,15 @@ def test_a_wrong_answer_is_traced_to_the_node_that_gave_it(tmp_path: Path, undra
     assert any(s.source == answer.node and "CasOnDirty._refusal" in s.ran for s in steps)
 
 
+def test_a_wrong_event_is_traced_to_the_step_that_sent_it(tmp_path: Path, undrawn: None) -> None:
+    system = {"name": "zookeeper", "bug": "watch-twice", "keep_log": True}
+    workload = {"name": "tree", "watches": 0.8}
+    steps = steps_of(ran(tmp_path, system=system, workload=workload, seed=1, rate=100))
+    event = min(steps, key=lambda step: step.rank)
+    assert any(did.startswith("sees watch") for did in event.did) and event.cause
+    assert "WatchTwice.fire" in steps[event.cause - 1].ran
+
+
 def test_a_node_that_raises_is_traced_to_that_step(
     tmp_path: Path, undrawn: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
