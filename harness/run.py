@@ -191,7 +191,7 @@ def run_plan(
         return replace(outcome, folder=None)
     if keep == "all" or (code != EXIT_OK and failure not in known):
         save_early(folder.path, outcome)  # drawing takes long, and may be stopped
-        if not has_processes and code != EXIT_OK:
+        if not has_processes and code != EXIT_OK and not secrets:  # messages may hold them
             notes += _keep_trail(folder.path, plan, lie, history, checked, outcome, ending)
         notes += _draw(folder.path, plan, history, checked, outcome)
         outcome = replace(outcome, notes=tuple(notes))
@@ -328,7 +328,7 @@ def _keep_trail(
 ) -> list[str]:
     """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
     a note, never a verdict."""
-    from weaklink.harness.report.lanes import index_calls
+    from weaklink.harness.report.lanes import index_calls, seen_in
     from weaklink.harness.sim.tracer import retrace
 
     anomalies = results[next(iter(decisive(outcome.results)))].anomalies
@@ -338,11 +338,12 @@ def _keep_trail(
         return []
     try:
         test = build.test(plan, lie)
-        again = Recorder(None, test.online, plan.variables)
+        again = Recorder(None, test.online, Secrets(plan))
         steps = Interpreter(test.generator, plan.concurrency, again)
         wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
+        seen = seen_in(anomalies[0], history) if anomalies else []
         try:
-            trail = retrace(test.setup, steps, ending, wrong)
+            trail = retrace(test.setup, steps, ending, wrong, seen[-2:])
         finally:
             if test.online:
                 test.online.close()

@@ -7,16 +7,18 @@ from typing import Any
 
 from weaklink.harness.report.words import clean, visible
 
-_MARKUP = re.compile(r"[\\`*<~$|]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]")
+_MARKUP = re.compile(
+    r"(?P<code>(?<!`)`[^`\\]+`(?!`))|[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]"
+)
 
 
 def as_text(value: Any) -> str:
-    """Text on one line, in which nothing is markup.
+    """Text on one line, in which nothing is markup but `code`.
 
     >>> print(as_text("read_all <b> [1, 2] [a](b) *x*"))
     read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
     """
-    text = _MARKUP.sub(r"\\\g<0>", clean(str(value)))
+    text = _MARKUP.sub(lambda found: found["code"] or f"\\{found[0]}", clean(str(value)))
     return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # or GitHub would call them
 
 
