@@ -20,8 +20,14 @@ window.measures = (() => {
     for (let node; (node = walker.nextNode()); ) {
       const element = node.parentElement, range = document.createRange();
       if (!node.data.trim() || !isShown(element)) continue;
-      range.selectNodeContents(node);
-      for (const { left, right, top, bottom, width, height } of range.getClientRects()) {
+      // Kept white space has boxes of its own, in which nothing is to be seen.
+      const parts = [...node.data.matchAll(element.closest("pre") ? /\S+/g : /.+/gs)];
+      const rects = parts.flatMap(({ index, 0: part }) => {
+        range.setStart(node, index);
+        range.setEnd(node, index + part.length);
+        return [...range.getClientRects()];
+      });
+      for (const { left, right, top, bottom, width, height } of rects) {
         if (!width || !height) continue;
         const isUpright = element instanceof SVGElement && Math.abs(element.getCTM().b) > 0.5;
         const [x, y] = isUpright ? [width / 6, 0] : [0, height / 6]; // the space between lines

@@ -178,7 +178,7 @@ def write(
         blame=blame.for_verdict(check, wrong[check], anomaly, history, notes)
         if wrong
         else blame.for_break(broke),
-        command=command,
+        command=command or shlex.join(["weaklink", "replay", str(folder)]),
         plan=dump_plan(plan, is_short=True),
         picture=picture.with_suffix(".png").relative_to(folder).as_posix() if picture else "",
         also=_also(check, wrong),

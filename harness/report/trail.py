@@ -123,11 +123,13 @@ def _within(parts: Sequence[str], room: float, weight: str) -> str:
         parts = [_outline(part) for part in parts]
     while len(parts) > 1 and width("; ".join(parts)[:LONGEST], SIZE, weight) > room:
         parts.pop()
+    if width(parts[0][:LONGEST], SIZE, weight) > room:
+        parts = [_outline(parts[0], 1)]
     return fit("; ".join(parts)[:LONGEST], room, SIZE, weight)
 
 
-def _outline(text: str) -> str:
-    """The text without what is in brackets within brackets.
+def _outline(text: str, levels: int = 2) -> str:
+    """The text without what is in so many levels of brackets.
 
     >>> _outline("Append(term=3, entries=[Entry(term=3)]) to n1")
     'Append(term=3, entries=[…]) to n1'
@@ -135,6 +137,6 @@ def _outline(text: str) -> str:
     kept, depth = "", 0
     for letter in text:
         depth -= letter in ")]}"
-        kept += letter if depth < 2 else "" if kept.endswith("…") else "…"
+        kept += letter if depth < levels else "" if kept.endswith("…") else "…"
         depth += letter in "([{"
     return kept
