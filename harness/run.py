@@ -191,7 +191,7 @@ def run_plan(
         return replace(outcome, folder=None)
     if keep == "all" or (code != EXIT_OK and failure not in known):
         save_early(folder.path, outcome)  # drawing takes long, and may be stopped
-        if not has_processes and code != EXIT_OK and not secrets:  # messages may hold them
+        if not has_processes and not secrets:  # messages may hold them
             notes += _keep_trail(folder.path, plan, lie, history, checked, outcome, ending)
         notes += _draw(folder.path, plan, history, checked, outcome)
         outcome = replace(outcome, notes=tuple(notes))
@@ -331,7 +331,7 @@ def _keep_trail(
     from weaklink.harness.report.lanes import index_calls, seen_in
     from weaklink.harness.sim.tracer import retrace
 
-    anomalies = results[next(iter(decisive(outcome.results)))].anomalies
+    anomalies = next((results[name].anomalies for name in decisive(outcome.results)), ())
     order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
     calls = index_calls(history, set(order))
     if not (calls or ending.violation):

@@ -54,6 +54,12 @@ def test_a_forgotten_vote_is_traced_from_the_request_to_the_restart(
     assert vote.cause and "Election._stand" in steps[vote.cause - 1].ran
 
 
+def test_an_invariant_is_traced_also_where_the_plan_expects_it_to_break(
+    tmp_path: Path, undrawn: None
+) -> None:
+    assert steps_of(ran(tmp_path, **FORGETS, expect={"invariants": "invalid"}))
+
+
 def test_a_wrong_answer_is_traced_to_the_node_that_gave_it(tmp_path: Path, undrawn: None) -> None:
     words = {"system": {"name": "craq", "bug": "cas-on-dirty"}, "workload": "cas-register"}
     steps = steps_of(ran(tmp_path, **words, seed=1, rate=100))
