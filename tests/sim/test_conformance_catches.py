@@ -89,7 +89,7 @@ def _last_said(self: Any, data: Any) -> None:
 
 
 def _observe_all(self: Any, client: Client, op: Any) -> None:
-    self.steps.observed(op, self._time())
+    self.steps.observed(op, self.time())
 
 
 def _never_dismissed(self: Any, client: Client, op: Any) -> None:
