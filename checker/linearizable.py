@@ -183,7 +183,8 @@ class _Judged:
             anomalies = self._explain(history, bad[:explained], budget)
             left = len(bad) - 1
             more = f" (and {left} more {'key' if left == 1 else 'keys'})" if left else ""
-            return Result(INVALID, anomalies[0].sentence + more, data, anomalies)
+            said = anomalies[0].headline + wording.keys(anomalies[0].key, len(bad))
+            return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
         if len(self.verdicts) < len(self._encoded.tasks):
             return self._unknown(history)
         return Result(VALID, None, data)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.violation import anomaly, ends, is_failed, is_ok
 from weaklink.harness.clock import show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
-from weaklink.harness.fault_interval import background, bands, fault_words
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.fault_interval import background, fault_words
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import PROMISE
 from weaklink.harness.promise import IN_THE_END, LISTED, Broken, Promise, Told, in_words
@@ -70,15 +70,21 @@ class Kept:
         is_late = self._promise.when == IN_THE_END
         when = f"still after {show(self._promise.within)}" if is_late else f"at {show(at)}"
         cause = f"{broken.words}, {when}"
+        said = f'"{self.name}" is broken: {broken.words}'
+        if broken.counted:
+            said = f'{broken.counted}, which breaks "{self.name}"'
         touched = _touching(history.calls, broken.touched)
         if not touched:
             words = fault_words(background(history), int(line.get("asked", at)), at)
-            return Result(INVALID, cause + words, data)
+            return Result(INVALID, cause + words, data, headline=said)
         first, *others = touched
-        drawn = anomaly(history, first, others[:LISTED], (), cause)
-        if is_late:
-            drawn = _with_next_fault(drawn, history, first)
-        return Result(INVALID, cause, data, (replace(drawn, name=broken.name),))
+        how = "acknowledged" if is_ok(first) else "called"
+        time = ends(first) if is_ok(first) else first.invoke.time
+        sentence = f"{cause}; the first {first.invoke.f} concerned was {how} at {show(time)}"
+        drawn = anomaly(
+            history, first, others[:LISTED], (), sentence, first if is_ok(first) else None
+        )
+        return Result(INVALID, cause, data, (replace(drawn, name=broken.name, headline=said),))
 
 
 class Judged:
@@ -93,16 +99,9 @@ class Judged:
         if self._function is None:
             return Result(UNKNOWN, "it is judged by code of one's own, which only a run imports")
         said = self._function(history)
-        return Result(INVALID, str(said)) if said else Result(VALID)
-
-
-def _with_next_fault(drawn: Anomaly, history: History, call: Call) -> Anomaly:
-    """The anomaly with the first fault after a call: a job is done, or lost, after its answer."""
-    fault = next((band for band in bands(history) if band.start > ends(call)), None)
-    if fault is None:
-        return drawn
-    words = f"; {fault.label} came {show(fault.start - ends(call))} after the answer"
-    return replace(drawn, sentence=drawn.sentence + words, until=fault.start)
+        if not said:
+            return Result(VALID)
+        return Result(INVALID, str(said), headline=f'"{self.name}" is broken: {said}')
 
 
 def _noted(call: Call) -> tuple[str, int, Any]:

@@ -26,6 +26,7 @@ from weaklink.harness.history import Call, History
 READ = "read"
 WRITES = ("write", "cas", "add")
 TWICE = "revision given twice"
+HEADLINES = {TWICE: "one revision of a key had two different values"}
 
 
 class Revisions:
@@ -45,7 +46,7 @@ class Revisions:
             if tag(freeze(_value(call))) != tag(freeze(_value(other))):
                 broken.setdefault(name, _twice(other, call))
         lacks = None if first else "no operation says its revision"
-        return judged(history, broken.values(), {"revisions": len(first)}, lacks)
+        return judged(history, broken.values(), HEADLINES, {"revisions": len(first)}, lacks)
 
 
 def _says(call: Call) -> bool:

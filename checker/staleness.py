@@ -153,7 +153,8 @@ class _Judging:
                 for place in sorted(violations)[:EXPLAINED]
             )
             more = "" if len(violations) == 1 else f" (and {len(violations) - 1} more keys)"
-            return Result(INVALID, anomalies[0].sentence + more, data, anomalies)
+            said = anomalies[0].headline + wording.keys(anomalies[0].key, len(violations))
+            return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
         if left:
             keys = len(self._encoded.keys)
             what = f"{stopped}: {keys - len(left)} of {keys} keys decided"
@@ -212,7 +213,8 @@ class _Judging:
         history, key, faults = self._history, self._encoded.keys[place], background(self._history)
         if violation.back is not None:
             last, story = tell_back(history, *violation.back)
-            return anomaly_of(history, key, violation.tasks, last, story, faults)
+            anomaly = anomaly_of(history, key, violation.tasks, last, story, faults)
+            return replace(anomaly, headline="a node went back to an older version")
         assert violation.verdict is not None
         if violation.bound == TIME:
             anomaly = explain(
@@ -251,7 +253,10 @@ class _Judging:
             for e in anomaly.edges
         )
         sentence = f"{anomaly.sentence}; at most {show(bound)} behind is allowed"
-        return replace(anomaly, sentence=sentence, edges=edges)
+        said = anomaly.headline
+        if said.startswith("stale read"):
+            said += f", more than {show(bound)} earlier"
+        return replace(anomaly, sentence=sentence, edges=edges, headline=said)
 
     def _is_read(self, index: int) -> bool:
         history = self._history
@@ -262,13 +267,15 @@ class _Judging:
         history = self._history
         last = max(late.tasks[:2], key=lambda task: task.ret if task.must else -1)
         story = append_only.tell(history, late, last)
-        sentence = story.sentence
+        sentence, said = story.sentence, "writes took effect in another order than they were made"
         if late.tasks[1].f == "read":
             count = versions_behind(chain, late.tasks[1])
             sentence += f": {_versions(count)} behind, where {_are(self._allowed)} allowed"
+            said = f"a read was {_versions(count)} behind, where {_are(self._allowed)} allowed"
         story = replace(story, sentence=sentence)
         key, tasks = self._encoded.keys[place], self._encoded.tasks[place]
-        return anomaly_of(history, key, tasks, last, story, background(history))
+        anomaly = anomaly_of(history, key, tasks, last, story, background(history))
+        return replace(anomaly, headline=said)
 
 
 def _chain(model: Any, tasks: Sequence[Task], history: History) -> Chain | None:

@@ -9,10 +9,11 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.model import freeze, tag
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result
-from weaklink.harness.fault_interval import background, fault_words
+from weaklink.harness.fault_interval import around_acknowledgement, background, fault_words
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL, INFO, OK
 
@@ -20,23 +21,29 @@ MOST_OPS = 400  # of a window, nearest to the operation that is wrong
 
 
 class Violation(Struct, frozen=True):
-    """A broken rule: `at` is the operation that cannot be right, `core` the others."""
+    """A broken rule: `at` is the operation that cannot be right, `core` the others. `headline` says
+    in a few words what happened to the user's data. `lost` is an operation that was acknowledged
+    and left no trace, where that is what is wrong."""
 
     name: str
     at: Call
     core: tuple[Call, ...]
     edges: tuple[Edge, ...]
     words: str
+    headline: str = ""
+    lost: Call | None = None
 
 
 def judged(
     history: History,
     violations: Iterable[Violation],
+    headlines: Mapping[str, str],
     data: dict[str, Any],
     lacks: str | None = None,
 ) -> Result:
     """Invalid with the first broken rule (by the time of `at`) in words and drawn, and all counted
-    in `data`; unknown where only something `lacks`; else valid."""
+    in `data`; unknown where only something `lacks`; else valid. `headlines` are by the rules'
+    names."""
     ordered = sorted(
         violations, key=lambda violation: (ends(violation.at), violation.at.invoke.index)
     )
@@ -47,14 +54,22 @@ def judged(
     sentence = f"{first.name}: {first.words}"
     drawn = anomaly(history, first.at, first.core, first.edges, sentence)
     more = f" ({len(ordered)} in all)" if len(ordered) > 1 else ""
-    return Result(INVALID, sentence + more, data, (drawn,))
+    said, times = headlines[first.name], data["broken"][first.name]
+    often = f" ({times:,} times)" if times > 1 else ""
+    return Result(INVALID, sentence + more, data, (replace(drawn, headline=said),), said + often)
 
 
 def anomaly(
-    history: History, at: Call, core: Sequence[Call], edges: Sequence[Edge], sentence: str
+    history: History,
+    at: Call,
+    core: Sequence[Call],
+    edges: Sequence[Edge],
+    sentence: str,
+    lost: Call | None = None,
 ) -> Anomaly:
     """The picture of `at`, which cannot be right beside the others of `core` (those with the same
-    key are drawn around it); the sentence ends with the fault that was in force, if one was."""
+    key are drawn around it); the sentence ends with the fault that was in force, if one was: when
+    `at` returned, or around the acknowledgement of what is `lost`."""
     calls = [*core, at]
     start = min(call.invoke.time for call in calls)
     end = max(ends(call) for call in calls)
@@ -64,14 +79,20 @@ def anomaly(
         if call.invoke.key == at.invoke.key and call.invoke.time <= end and ends(call) >= start
     ]
     near.sort(key=lambda call: (abs(call.invoke.time - at.invoke.time), call.invoke.index))
+    faults = background(history)
+    if lost is None:
+        words, until = fault_words(faults, start, ends(at)), None
+    else:
+        words, until = around_acknowledgement(faults, ends(lost), lost.invoke.node)
     return Anomaly(
-        sentence=sentence + fault_words(background(history), start, end),
+        sentence=sentence + words,
         at=at.invoke.index,
         core=tuple(dict.fromkeys(call.invoke.index for call in calls)),
         ops=tuple(sorted({call.invoke.index for call in (*near[:MOST_OPS], *calls)})),
         window=(start, end),
         edges=tuple(edges),
         key=None if at.invoke.key is UNSET else at.invoke.key,
+        until=until,
     )
 
 
@@ -120,14 +141,14 @@ def position(call: Call) -> int | None:
 
 
 def zxid(position: int | None) -> str:
-    """A zxid as people write it, epoch and index; a number without an epoch (etcd's) as it is.
+    """A zxid as epoch:index; a number without an epoch (etcd's) as it is.
 
     >>> zxid(2 << 32 | 15), zxid(89)
-    ('2.15', '89')
+    ('2:15', '89')
     """
     if position is None:
         return "?"
-    return f"{position >> 32}.{position & 0xFFFFFFFF}" if position >> 32 else str(position)
+    return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)
 
 
 def number(value: Any) -> int | None:

@@ -203,14 +203,13 @@ def _hit(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
 
 def reigns(history: History) -> list[FaultInterval]:
     """A band for each epoch of each group: who led, or was head and tail of a chain, as nodes
-    reported it."""
+    reported it. Nodes that tell no epoch get a band for each change of who says that it leads."""
+    lines = [(op, role) for op in history.ops if (role := role_of(op)) is not None]
+    if not any(epoch for _, (_, epoch, _) in lines):
+        return _claims(history, [(op, name) for op, (name, _, _) in lines])
     epochs: list[FaultInterval] = []
     now: dict[int, tuple[int, Nanos, dict[str, str]]] = {}  # of a group: epoch, since, roles
-    for op in history.ops:
-        role = role_of(op)
-        if role is None:
-            continue
-        name, epoch, group = role
+    for op, (name, epoch, group) in lines:
         old = now.get(group)
         if old is None or epoch > old[0]:
             epochs += [_reign(group, old, op.time)] if old else []
@@ -221,6 +220,33 @@ def reigns(history: History) -> list[FaultInterval]:
     several = len(now) > 1
     epochs = [replace(b, label=f"chain {b.package}, {b.label}") if several else b for b in epochs]
     return sorted(epochs, key=lambda b: (b.start, b.package))
+
+
+def _claims(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInterval]:
+    """Who said that it leads, from when to when. A node that is killed says nothing more: its claim
+    ends there, and goes on after its restart unless it has another role by then."""
+    if not roles:
+        return []
+    downs = [fault for fault in bands(history) if OUT.get(fault.f) == "down"]
+    times = {op.time for op, _ in roles} | {t for down in downs for t in (down.start, down.end)}
+    found: list[FaultInterval] = []
+    said: dict[str, str] = {}
+    place = 0
+    for start, end in pairwise(sorted({*times, history.end})):
+        while place < len(roles) and roles[place][0].time <= start:
+            said[str(roles[place][0].node)] = roles[place][1]
+            place += 1
+        gone = {node for down in downs if down.start <= start < down.end for node in down.nodes}
+        for node in gone & said.keys():
+            if any(said[other] == said[node] for other in said if other != node):
+                del said[node]  # it has been replaced
+        up = sorted(node for node in said if node not in gone)
+        label = ", ".join(f"{role} {node}" for role in LEADING for node in up if said[node] == role)
+        if found and found[-1].end == start and found[-1].label == label:
+            start = found.pop().start
+        if label:
+            found.append(FaultInterval(REIGN, "0", label, start, end, True))
+    return found
 
 
 def role_of(op: Op) -> tuple[str, int, int] | None:
@@ -275,7 +301,22 @@ def fault_words(
     return f"; {', '.join(phrases)}" if phrases else ""
 
 
+def around_acknowledgement(
+    bands: Sequence[FaultInterval], time: Nanos, node: str | UnsetType = UNSET
+) -> tuple[str, Nanos | None]:
+    """The end of a sentence about something that was acknowledged at this time, and lost: the fault
+    in force then, and the next one, with its start. Either may have caused it."""
+    faults = faults_of(bands)
+    during = [band for band in faults if band.start <= time <= band.end]
+    fault = max(during, key=lambda band: (node in band.nodes, band.start), default=None)
+    later = min((b for b in faults if b.start > time), key=lambda band: band.start, default=None)
+    phrases = [f"{show(time - fault.start)} after {fault.label}"] if fault else []
+    phrases += [f"{show(later.start - time)} before {later.label}"] if later else []
+    words = f"; it was acknowledged {' and '.join(phrases)}" if phrases else ""
+    return words, later.start if later else None
+
+
 def _began(label: str) -> str:
     """An epoch's label as the end of a sentence: "epoch 4 began (leader n2)"."""
     epoch, _, who = label.rpartition(": ")
-    return f"{epoch} began ({who})"
+    return f"{epoch} began ({who})" if epoch else f"the change to {who}"

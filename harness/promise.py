@@ -62,7 +62,7 @@ class Promise(Struct, frozen=True):
             name, field = named.groups()
             if field == COUNT:
                 return _counted(answer, told, name)
-            return self._listed(answer, told.values(name, field))
+            return self._listed(answer, name, told.values(name, field))
         return _compared(answer, self.finds)
 
     def _of_each(self, answers: Any, told: Told) -> Broken | None:
@@ -78,9 +78,10 @@ class Promise(Struct, frozen=True):
         who = f"{self.each} {in_words(words)}"
         more = f" ({len(wrong):,} of {len(answers):,} in all)" if len(wrong) > 1 else ""
         touched = [value for words, _ in wrong for value in words.values()]
-        return Broken(f"{who}: {first.words}{more}", touched, "not as promised")
+        counted = f"{len(wrong):,} of {len(answers):,} acknowledged {_plural(self.each)} went wrong"
+        return Broken(f"{who}: {first.words}{more}", touched, "not as promised", counted=counted)
 
-    def _listed(self, answer: Any, values: Mapping[str, bool]) -> Broken | None:
+    def _listed(self, answer: Any, name: str, values: Mapping[str, bool]) -> Broken | None:
         """Whether a list has what clients were told that it has; `values` are those of operations,
         and whether each was answered ok."""
         found = Counter(map(in_words, _items(answer)))
@@ -89,21 +90,26 @@ class Promise(Struct, frozen=True):
         if missing and self.times != AT_MOST:
             of = sum(values.values())
             words = f"{len(missing):,} of {of:,} missing: {_few(missing)}"
-            return Broken(words, missing, "missing", len(missing))
+            fate = "lost" if self.when == IN_THE_END else "missing"
+            counted = f"{len(missing):,} of {of:,} acknowledged {_plural(name)} {fate}"
+            return Broken(words, missing, "missing", len(missing), counted)
         if doubled and self.times != AT_LEAST:
             words = f"{len(doubled):,} found more than once: {_few(doubled)}"
-            return Broken(words, doubled, "found more than once")
+            counted = f"{len(doubled):,} of {len(values):,} {_plural(name)} duplicated"
+            return Broken(words, doubled, "found more than once", counted=counted)
         return None
 
 
 class Broken(Struct, frozen=True):
     """Why an answer breaks a promise, in words; the values that tell which operations have to do
-    with it, what is wrong with these in a word or two, and how many are still to come."""
+    with it, what is wrong with these in a word or two, and how many are still to come.
+    `counted` says it in the user's own nouns: "19 of 336 acknowledged jobs lost"."""
 
     words: str
     touched: Sequence[Any] = ()
     name: str = "found"
     missing: int = 0
+    counted: str = ""
 
 
 class Told:
@@ -170,6 +176,17 @@ def _counted(answer: Any, told: Told, name: str) -> Broken | None:
         return None
     bounds = f"{least:,}" if least == most else f"{least:,} to {most:,}"
     return Broken(f"found {in_words(value)}, though {bounds} {name} operations were done")
+
+
+def _plural(name: str) -> str:
+    """Several operations of a name.
+
+    >>> [_plural(name) for name in ("job", "batch", "entry", "pay", "orders")]
+    ['jobs', 'batches', 'entries', 'pays', 'orders']
+    """
+    if re.search(r"(ss|x|z|ch|sh)$", name):
+        return name + "es"
+    return re.sub(r"(?<![aeiou])y$", "ie", name).removesuffix("s") + "s"
 
 
 def _with(finds: Any, name: str, words: Mapping[str, Any]) -> Any:

@@ -26,6 +26,7 @@ from collections.abc import Generator, Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.explain import wording
@@ -256,7 +257,9 @@ def tell(history: History, violation: Violation, last: Task) -> Explanation:
         sentence, edges = _tell_late(history, violation, last), _cycle_edges(violation)
     else:
         sentence, edges = _tell_mismatch(history, violation), ()
-    return explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
+    story = explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
+    is_read = violation.kind == LATE and violation.tasks[1].f == "read" and violation.tasks[1].must
+    return replace(story, blamed=violation.tasks[1]) if is_read else story
 
 
 def _tell_mismatch(history: History, violation: Violation) -> str:

@@ -6,6 +6,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from weaklink.checker.encode.tasks import Task, columns, known_at
 from weaklink.checker.exact import lifetimes
 from weaklink.checker.exact.lifetimes import (
@@ -251,7 +253,10 @@ class Monitor:
             named = [violation.first, *(pair.put for pair in violation.lives)]
             if all(task is None or task.at != last.at for task in named):
                 sentence += f", as {say(history, last).whole} shows"
-        return explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
+        story = explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
+        first = violation.first
+        is_named = first is not None and sentence.startswith(say(history, first).whole)
+        return replace(story, blamed=first) if is_named and first and first.must else story
 
     def _looking(self, box: Box) -> Look:
         """The function that judges a prefix, given which values were taken by wild takes."""

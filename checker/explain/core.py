@@ -71,6 +71,8 @@ class Explanation(Struct, frozen=True):
     of the core: some may be without their answers, or nothing but a moment; `starts` are the
     states they may begin in (none: the initial one). `more` tasks belong to it besides the core.
     `failed` is an operation (by `at`) that failed, though somebody saw what it asked for.
+    `blamed` is the task that the sentence accuses, where that is not the one that returned last;
+    `newer` the one that shows what it should have seen.
     """
 
     core: tuple[Task, ...]
@@ -81,6 +83,8 @@ class Explanation(Struct, frozen=True):
     starts: tuple[Any, ...] = ()
     more: int = 0
     failed: int | None = None
+    blamed: Task | None = None
+    newer: Task | None = None
 
 
 def explanation_of(

@@ -22,6 +22,7 @@ from weaklink.checker.explain.core import (
     observing,
     real_time_edges,
 )
+from weaklink.checker.explain.headline import headline, increments, with_older_read
 from weaklink.checker.explain.minimize import shrink
 from weaklink.checker.model import OBSERVER, UNKNOWN, fitting, same, tag, unseen
 from weaklink.checker.models.register import is_pair
@@ -71,10 +72,27 @@ def explain(
         verified = _is_unique(model, story)
     else:
         story, verified = tell_searched(history, model, until(tasks, verdict.end), last, budget)
-    anomaly = anomaly_of(history, key, tasks, last, story, faults, verified)
     starts = tuple(illegal_step.shown(model, state) for state in story.starts)
     tried = how_far(history, model, tasks, verdict.end, story, budget)
-    return replace(anomaly, starts=starts, attempts=tried, notes=notes)
+    tasks = list(tasks)
+    story = with_older_read(history, model, tasks, story, last)
+    wrong = story.blamed or last
+    if counted := increments(model, tasks, wrong):
+        story = replace(story, sentence=story.sentence + _could_be(*counted))
+    anomaly = anomaly_of(history, key, tasks, last, story, faults, verified)
+    said = headline(history, model, tasks, story, wrong)
+    name = "saw the older value" if story.newer else ""
+    return replace(anomaly, starts=starts, attempts=tried, notes=notes, headline=said, name=name)
+
+
+def _could_be(least: int, most: int) -> str:
+    """How many increments were possible, for the end of a sentence."""
+    if least == most:
+        return f"; the increments until then add up to exactly {least:,}"
+    return (
+        f"; the increments until then add up to between {least:,} and {most:,} ({most - least:,} "
+        "of that still open or unanswered)"
+    )
 
 
 def _once_told(
@@ -150,7 +168,7 @@ def anomaly_of(
 ) -> Anomaly:
     """A story as an anomaly, with the window around it and the fault that was in force."""
     ops, partner = history.ops, history.partner
-    end = ops[partner[last.at]].time
+    end, wrong = ops[partner[last.at]].time, story.blamed or last
     shown = [*(() if story.failed is None else (story.failed,)), *(t.at for t in story.core)]
     start = min(ops[at].time for at in (*shown, last.at))
     during = [t for t in tasks if ops[t.at].time <= end and _return_time(history, t) >= start]
@@ -159,10 +177,11 @@ def anomaly_of(
     hidden = {at for fold in folds for at in fold.ops}
     index = history.index
     optional = {task.at for task in story.judged if not task.must}
+    answered = ops[partner[wrong.at]].time
     return Anomaly(
         sentence=story.sentence
-        + fault_words(faults, ops[last.at].time, end, start, ops[last.at].node),
-        at=index(last.at),
+        + fault_words(faults, ops[wrong.at].time, answered, start, ops[wrong.at].node),
+        at=index(wrong.at),
         core=tuple(dict.fromkeys(index(at) for at in shown if at not in hidden)),
         ops=tuple(sorted({index(at) for at in (*(t.at for t in near), *shown)})),
         window=(start, end),

@@ -87,6 +87,17 @@ def few(texts: Sequence[str], most: int = 3) -> str:
     return ", ".join(texts[:most]) + more
 
 
+def keys(first: Any, count: int) -> str:
+    """Which keys are wrong, for the end of a headline; nothing where there is only one object.
+
+    >>> keys("a", 1), keys(7, 3), keys(None, 1)
+    (' (key "a")', ' (key 7 and 2 more)', '')
+    """
+    if first is None or first is UNSET:
+        return ""
+    return f" (key {value(first)}{f' and {count - 1:,} more' if count > 1 else ''})"
+
+
 def say(call: Call, timed: bool = True) -> Phrase:
     """An operation in words."""
     op, done = call.invoke, call.completion

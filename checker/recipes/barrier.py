@@ -25,6 +25,7 @@ from itertools import groupby
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.recipes.lock import Span, excuses, union, without
 from weaklink.checker.violation import (
@@ -46,6 +47,11 @@ from weaklink.harness.history import Call, History
 EARLY = "began before all had entered"
 LEFT = "left before all had finished"
 MIXED = "rounds mixed"
+HEADLINES = {
+    EARLY: "a client passed the barrier before all had reached it",
+    LEFT: "a client left the barrier before all had finished",
+    MIXED: "a client began a new round of the barrier while another was still in the old one",
+}
 
 
 class Barrier:
@@ -73,7 +79,7 @@ class Barrier:
         violations += [violation for one in all_rounds for violation in _left_early(one)]
         for _, rounds in groupby(all_rounds, key=lambda one: name_of(one.key)):
             violations += _mixed(list(rounds))
-        return judged(history, violations, data)
+        return judged(history, violations, HEADLINES, data)
 
     def _early(self, one: Round) -> Iterator[Violation]:
         """Breaches of B1: who began a round before all had entered it."""
@@ -104,8 +110,8 @@ def _first_if_known(calls: Sequence[Call]) -> Call | None:
 def _began_alone(one: Round, member: Member, absent: Sequence[int], size: int) -> Violation:
     who = " and ".join(f"participant {slot}" for slot in absent)
     text = (
-        f"process {member.process} began round {one.number} at {zxid(member.began)}, though only "
-        f"{size - len(absent)} of {size} had asked to enter: {who} had not"
+        f"process {member.process} began round {one.number} at zxid {zxid(member.began)}, though "
+        f"only {size - len(absent)} of {size} had asked to enter: {who} had not"
     )
     later = [c for c in one.asked if place(c)[1] in absent]
     first = later[:1]  # of those that ask afterwards
@@ -140,10 +146,10 @@ def _left_early(one: Round) -> Iterator[Violation]:
         left, at = zxid(member.left), zxid(other.over)
         text = (
             f"process {member.process} left round {one.number} at {left}, though process "
-            f"{other.process}, which had entered at {zxid(other.came)}, {what} only at {at}"
+            f"{other.process}, which had entered at zxid {zxid(other.came)}, {what} only at {at}"
         )
         forces = (
-            edge(other.enter, last, "rt", f"in it from {zxid(other.came)} on"),
+            edge(other.enter, last, "rt", f"in it from zxid {zxid(other.came)} on"),
             edge(member.leave, last, "zxid", f"{left}, then {at}"),
             edge(last, member.leave, "barrier", "must be over first"),
         )
@@ -172,7 +178,7 @@ def _while_in(one: Round, member: Member, other: Member) -> Violation:
         f"{other.process} was still in round {other.round}: it {what} only at {at}"
     )
     forces = (
-        edge(other.enter, last, "rt", f"in it from {zxid(other.came)} on"),
+        edge(other.enter, last, "rt", f"in it from zxid {zxid(other.came)} on"),
         edge(member.enter, last, "zxid", f"{began}, then {at}"),
         edge(last, member.enter, "barrier", "must be over first"),
     )
@@ -362,7 +368,9 @@ class Pace:
             f"the limit is {show(self._limit)}"
         )
         others = [c for c in one.asked if c is not call and what == "begin"]
-        return Result(INVALID, sentence, data, (anomaly(history, call, others, (), sentence),))
+        said = f"the barrier was stuck for {show(longest)}, though there was no fault"
+        drawn = replace(anomaly(history, call, others, (), sentence), headline=said)
+        return Result(INVALID, sentence, data, (drawn,))
 
     def _waits(self, one: Round) -> Iterator[tuple[Call, Span]]:
         """For the beginning and the end of a round, who waited longest, and from when all had asked

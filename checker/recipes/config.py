@@ -44,6 +44,12 @@ MIX = "mixed configuration"
 UNASKED = "configuration from nowhere"
 BACK = "older configuration"
 EARLY = "configuration not ready yet"
+HEADLINES = {
+    MIX: "a client read a mix of different configurations",
+    UNASKED: "a client read a configuration that nobody had written",
+    BACK: "a client read an outdated configuration",
+    EARLY: "a client read a configuration before it was ready",
+}
 
 MOST_CORE = 3  # configurations of a mix that are drawn
 
@@ -68,7 +74,7 @@ class Config:
             "unknown": sum(not is_ok(call) and not is_failed(call) for call in asked),
             "reads": sum(is_ok(call) for call in calls if call.invoke.f == "read"),
         }
-        return judged(history, violations, data, _missing(calls))
+        return judged(history, violations, HEADLINES, data, _missing(calls))
 
 
 def _missing(calls: Sequence[Call]) -> str | None:
@@ -235,7 +241,7 @@ def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]
         after = bisect_right(places, at)
         if after and ready[after - 1][1] > seen:
             place, new = ready[after - 1]
-            why = f"at its zxid {zxid(at)} {new} had been ready since {zxid(place)}"
+            why = f"at its zxid {zxid(at)} {new} had been ready since zxid {zxid(place)}"
             yield _older(read, asked[new], asked, why)
         elif after < len(ready) and ready[after][1] <= seen:
             yield _too_early(read, asked[ready[after][1]])

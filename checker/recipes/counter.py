@@ -42,6 +42,11 @@ from weaklink.harness.history import Call, History
 LOST = "lost update"
 BACK = "counter went back"
 TWICE = "counted twice"
+HEADLINES = {
+    LOST: "an acknowledged increment is missing from the counter",
+    BACK: "the counter went back",
+    TWICE: "the counter is higher than its increments allow",
+}
 
 
 class Count:
@@ -68,7 +73,7 @@ class Count:
             "reads": sum(is_ok(call) for call in calls if call.invoke.f == "read"),
             "total": total,
         }
-        return judged(history, violations, data, _missing(calls))
+        return judged(history, violations, HEADLINES, data, _missing(calls))
 
 
 def _missing(calls: Iterable[Call]) -> str | None:
@@ -281,7 +286,8 @@ class Retries:
             f"{n} clients that each incremented the counter once needed {requests} requests, which "
             f"is not 2 for each try, or not from {2 * n} to {most(n)}"
         )
-        return Result(INVALID, text, data)
+        said = f"{n} increments needed an unexpected number of requests: {requests:,}"
+        return Result(INVALID, text, data, headline=said)
 
 
 def most(n: int) -> int:

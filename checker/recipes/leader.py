@@ -23,6 +23,7 @@ from msgspec import UNSET
 
 from weaklink.checker.explain import wording
 from weaklink.checker.recipes.lock import (
+    HEADLINES as OF_LOCKS,
     LEADER,
     Section,
     by_lock,
@@ -41,6 +42,10 @@ from weaklink.harness.history import Call, History
 
 FELL = "older leader after a newer one"
 AFTER = "led after its session had ended"
+HEADLINES = OF_LOCKS | {
+    FELL: "an older leader was elected after a newer one",
+    AFTER: "a leader went on writing after its session had ended",
+}
 
 
 class Leader:
@@ -61,6 +66,7 @@ class Leader:
         return judged(
             history,
             [violation for group in by_lock(elected) for violation in _violations(group)],
+            HEADLINES,
             data,
         )
 

@@ -24,6 +24,7 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.explain import wording
@@ -199,7 +200,7 @@ class Lock:
         violations = [
             violation for group in by_lock(acquired) for violation in self._violations(group)
         ]
-        return judged(history, violations, data)
+        return judged(history, violations, HEADLINES, data)
 
     def _violations(self, group: Sequence[Section]) -> Iterator[Violation]:
         yield from twice(group)
@@ -282,6 +283,7 @@ def _result(history: History, data: dict[str, Any], section: Section, read: Call
     edges += [edge(call, read, "wr", str(call.invoke.value)) for call in writers]
     drawn = anomaly(history, read, (section.acquire, *writers), edges, text)
     more = f" ({data['torn']} in all)" if data["torn"] > 1 else ""
+    drawn = replace(drawn, headline="a client that held the lock found half-done work")
     return Result(INVALID, text + more, data, (drawn,))
 
 
@@ -340,7 +342,8 @@ class Herd:
             f"{_count(worst.acquire, 'events')} times before it got the lock"
         )
         drawn = anomaly(history, worst.acquire, (), (), sentence)
-        return Result(INVALID, sentence, data, (drawn,))
+        said = f"the lock woke its waiters {sum(events):,} times for {asked:,} acquires"
+        return Result(INVALID, sentence, data, (replace(drawn, headline=said),))
 
 
 class Messages:
@@ -386,7 +389,8 @@ class Messages:
             f"{n} clients that each got the {self._kind} lock once needed {requests} requests and "
             f"{events} watch events, {requests + events} messages in all, not {expected}"
         )
-        return Result(INVALID, text, data)
+        said = f"the lock needed {requests + events:,} messages, not {expected:,}"
+        return Result(INVALID, text, data, headline=said)
 
 
 def messages(kind: str, n: int) -> int:
@@ -467,7 +471,9 @@ class Progress:
             f"for {show(end - start)} from {show(start)} on, while there was no fault; the "
             f"limit is {show(self._limit)}"
         )
-        return Result(INVALID, sentence, data, (anomaly(history, call, (), (), sentence),))
+        said = f"{self._speech.idle} for {show(end - start)}, though there was no fault"
+        drawn = replace(anomaly(history, call, (), (), sentence), headline=said)
+        return Result(INVALID, sentence, data, (drawn,))
 
 
 def excuses(
@@ -535,6 +541,14 @@ def without(spans: Sequence[Span], holes: Sequence[Span]) -> list[Span]:
 
 TWICE = "token given twice"
 BACK = "token went back"
+HEADLINES = {
+    TWICE: "a fencing token was given out twice",
+    BACK: "a fencing token was lower than an earlier one",
+    LOCK.two: "two clients held the lock at once",
+    LOCK.stale: "a client wrote after it had lost the lock",
+    LEADER.two: "two clients were leader at once",
+    LEADER.stale: "a former leader wrote after a new one had taken over",
+}
 
 
 def by_lock(sections: Sequence[Section]) -> list[list[Section]]:
@@ -608,8 +622,9 @@ def two(group: Sequence[Section], speech: Speech) -> Iterator[Violation]:
 def _both(a: Section, b: Section, speech: Speech) -> Violation:
     assert a.release is not None
     text = (
-        f"{who(b.acquire)} {speech.held} at {zxid(b.held_at)}, though {who(a.acquire)}, which "
-        f"{speech.had} from {zxid(a.held_at)} on, {speech.gave} only at {zxid(a.freed_at)}"
+        f"{who(b.acquire)} {speech.held} at zxid {zxid(b.held_at)}, though {who(a.acquire)}, which "
+        f"{speech.had} from zxid {zxid(a.held_at)} on, {speech.gave} only at zxid "
+        f"{zxid(a.freed_at)}"
     )
     forces = (
         edge(a.acquire, b.acquire, "zxid", f"{zxid(a.held_at)}, then {zxid(b.held_at)}"),

@@ -49,6 +49,12 @@ TWICE = "taken twice"
 NOWHERE = "item from nowhere"
 ORDER = "out of order"
 LOST = "item lost"
+HEADLINES = {
+    TWICE: "the queue delivered an item twice",
+    NOWHERE: "the queue delivered an item that had not been put in",
+    ORDER: "items of the queue are out of order",
+    LOST: "the queue lost an acknowledged item",
+}
 
 EMPTY = "no-node"
 
@@ -79,7 +85,7 @@ class Queue:
             "unknown": sum(map(is_unsure, calls)),
             "empty": sum(map(_is_empty, calls)),
         }
-        return judged(history, violations, data, _missing(calls))
+        return judged(history, violations, HEADLINES, data, _missing(calls))
 
 
 def _missing(calls: Sequence[Call]) -> str | None:
@@ -152,7 +158,7 @@ def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
             what = f"item {_item(take)}" if name[0] == "number" else f"value {_value(take)}"
             text = (
                 f"{who(other)} and {who(take)} both took {what} of queue {take.invoke.key}, at "
-                f"{zxid(_position(other))} and at {zxid(_position(take))}"
+                f"zxid {zxid(_position(other))} and at zxid {zxid(_position(take))}"
             )
             forces = (
                 edge(other, take, "ww", f"took {what}"),

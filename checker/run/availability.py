@@ -57,14 +57,27 @@ class Availability:
         if self._recovery is not None:
             cause = not_served_again(history, self._clients, self._recovery)
             if cause:
-                return Result(INVALID, cause, data)
+                return Result(INVALID, cause, data, headline=_for_good(cause))
         if self._limit is not None and worst.length > self._limit:
             cause = (
                 f"no operation was answered ok for {show(worst.length)} from {show(worst.start)} "
                 f"on; the limit is {show(self._limit)}"
             )
-            return Result(INVALID, cause, data)
+            said = (
+                f"no request succeeded for {show(worst.length)}; the limit is {show(self._limit)}"
+            )
+            return Result(INVALID, cause, data, headline=said)
         return Result(VALID, None, data)
+
+
+def _for_good(cause: str) -> str:
+    """The headline of what `not_served_again` says.
+
+    >>> _for_good("no write was answered ok after 3 s, though the last fault was over at 4 s")
+    'the system never recovered: no write was answered ok after 3 s'
+    """
+    what, _, why = cause.rpartition(", though ")
+    return f"the system {'stopped working' if 'no fault' in why else 'never recovered'}: {what}"
 
 
 def _recovery(stall: Stall, oks: Sequence[Nanos]) -> dict[str, Any]:

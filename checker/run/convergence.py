@@ -44,7 +44,9 @@ class Convergence:
                 shown = " | ".join(f"[{' '.join(nodes)}]" for nodes in groups)
                 where = _differences(*[(nodes[0], some[nodes[0]].state) for nodes in groups[:2]])
                 cause = f"nodes hold different states at the end: {shown}{where}"
-                return Result(INVALID, cause, data)
+                one, other = (", ".join(nodes) for nodes in groups[:2])
+                said = f"the replicas disagree: {other} ended with other data than {one}"
+                return Result(INVALID, cause, data, headline=said)
         late = [words for some in kinds for words in behind(some).values()]
         if late:
             return Result(UNKNOWN, f"{'; '.join(late)} at the end", data)

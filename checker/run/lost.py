@@ -102,17 +102,20 @@ class Lost:
             counts.append((f"{len(twice):,} {are} there more than once", twice))
         if counts:
             cause = "; ".join(f"{what}: {which}" for what, which in counts)
-            drawn = _drawn(history, *first, counts[0][0]) if first else ()
+            said = counts[0][0].replace(" are lost", " lost").replace(" are missing", " missing")
+            if counts[0][1] is strange:
+                said = f"the set holds {strange}, which nobody had added successfully"
+            drawn = _drawn(history, *first, counts[0][0], said) if first else ()
             if twice and not drawn:
                 drawn = _drawn_twice(history, keys)
-            return Result(INVALID, cause, data, drawn)
+            return Result(INVALID, cause, data, drawn, said)
         if not acknowledged:
             return Result(UNKNOWN, "nothing was added", data)
         return Result(VALID, None, data)
 
 
 def _drawn(
-    history: History, at: Nanos, added: Call, reads: Sequence[Call], what: str
+    history: History, at: Nanos, added: Call, reads: Sequence[Call], what: str, headline: str
 ) -> tuple[Anomaly, ...]:
     """The picture of the first element that was acknowledged, and is in none of these last
     reads."""
@@ -121,8 +124,8 @@ def _drawn(
     through = "" if node is UNSET else f" through {node}"
     said = f"{what}: {element} was the first, acknowledged{through} at {show(at)}"
     edges = [edge(added, read, "rt", f"is without {element}") for read in reads]
-    drawn = anomaly(history, reads[0], [added, *reads[1:]], edges, said)
-    return (replace(drawn, name=f"{element} is missing"),)
+    drawn = anomaly(history, reads[0], [added, *reads[1:]], edges, said, lost=added)
+    return (replace(drawn, name=f"{element} is missing", headline=headline),)
 
 
 def _drawn_twice(history: History, keys: Sequence[Key]) -> tuple[Anomaly, ...]:
@@ -134,7 +137,7 @@ def _drawn_twice(history: History, keys: Sequence[Key]) -> tuple[Anomaly, ...]:
     edges = [edge(added, read, "wr", f"{text} is there twice")] if added else []
     said = f"{text} was added once, and is there more than once"
     drawn = anomaly(history, read, [added] if added else [], edges, said)
-    return (replace(drawn, name=f"{text} is there twice"),)
+    return (replace(drawn, name=f"{text} is there twice", headline=said),)
 
 
 class _Elements:

@@ -44,6 +44,27 @@ TITLES = {
     "G-nonadjacent": "snapshots that do not fit",
     "G2-item": "write skew",
 }
+HEADLINES = {  # by name, or by what a cycle means where that says more
+    "phantom": "a transaction read a value that nobody wrote",
+    "duplicate-elements": "one append took effect twice",
+    "future-read": "a transaction read its own write before it made it",
+    "partial-append": "a transaction saw only part of another's appends",
+    "incompatible-order": "two transactions saw the appends to a key in different orders",
+    "internal": "a transaction did not see its own write",
+    "unrepeatable": "a transaction read one key twice and got different values",
+    "lost-update": "lost update: two transactions changed a key, and one did not see the other",
+    "G0": "the writes of transactions took effect in contradictory orders",
+    "G1a": "a transaction read what an aborted one had written",
+    "G1b": "a transaction read an intermediate value of another",
+    "G1c": "transactions read each other's writes in an impossible order",
+    "G-single": "a transaction missed a write that it should have seen",
+    "G-nonadjacent": "transactions saw snapshots that contradict each other",
+    "G2-item": "write skew: transactions each missed what another wrote",
+    "long fork": "long fork: two transactions saw two writes in opposite orders",
+    "stale read": "stale read: a transaction missed a write committed before it began",
+    "a process does not see what it did": "a client did not see its own earlier write",
+    "a lost write": "a committed write was lost",
+}
 WRITTEN = {
     "phantom": "which nobody wrote",
     "future-read": "before it wrote that itself",
@@ -182,7 +203,9 @@ class Explanation:
         ids = {*self._named, *(txn for step, _ in steps for txn in (step.source, step.target))}
         calls = sorted(map(self._call, ids), key=lambda call: (ends(call), call.invoke.index))
         drawn = anomaly(self._history, calls[-1], calls[:-1], edges, sentence)
-        return replace(drawn, kind=called)
+        plain = called.removesuffix("-realtime").removesuffix("-process")
+        said = HEADLINES[meaning or plain]
+        return replace(drawn, kind=called, headline=f"{said} (not {broken.name})")
 
     def _clause(self, step: Step) -> str:
         a, b, key = self._name(step.source), self._name(step.target), self._key(step.key)

@@ -144,7 +144,8 @@ def _fork(one: _Read, other: _Read, writers: Mapping[Hashable, Call], count: int
             edges.append(edge(lacks.call, sees.call, "rw", f"{name} is missing"))
     core = (one.call, *(writers[key] for key in (a, b) if key in writers))
     more = f" ({count:,} forks)" if count > 1 else ""
-    return Violation("long fork", other.call, core, tuple(edges), text + more)
+    said = "long fork: two clients saw two writes in opposite orders"
+    return Violation("long fork", other.call, core, tuple(edges), text + more, said)
 
 
 # Reversed causality: a write is seen, and one is not that was over before it began.
@@ -211,7 +212,8 @@ def _unseen(read: Call, latest: Call, value: Hashable, write: Call) -> Violation
         edge(latest, read, "wr", new),
         edge(read, write, "rw", f"{old} is missing"),
     )
-    return Violation("earlier write missing", read, (write, latest), edges, text)
+    said = f"a read saw the write of {new}, but not the earlier write of {old}"
+    return Violation("earlier write missing", read, (write, latest), edges, text, said)
 
 
 # Sequential: what one process wrote in order is seen in that order.
@@ -273,15 +275,16 @@ def _gap(read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]) -> V
     later = wording.value(parts[there])
     text = f"{who(read)} found {later} of key {wording.value(key)}, and then not what had been "
     text += "inserted before it"
+    said = "a read saw a client's later insert, but not its earlier one"
     writes = [c for c in calls if c.invoke.f != "read" and _is_of(c.invoke, key)]
     if len(writes) == len(parts):
         writes = [writes[-1 - missing], writes[-1 - there]]
     elif len(writes) != 1:
-        return Violation("earlier part missing", read, (), (), text)
+        return Violation("earlier part missing", read, (), (), text, said)
     old, new = writes[0], writes[-1]
     edges = [edge(old, new, "process", "")] if old is not new else []
     edges += [edge(new, read, "wr", later), edge(read, old, "rw", "an earlier part is missing")]
-    return Violation("earlier part missing", read, tuple(writes), tuple(edges), text)
+    return Violation("earlier part missing", read, tuple(writes), tuple(edges), text, said)
 
 
 def _is_of(op: Op, key: Any) -> bool:
@@ -345,7 +348,8 @@ def _broken(call: Call, last: Call | None, name: str, error: str) -> Finding:
     before = () if last is None else (last,)
     edges = tuple(edge(one, call, "process", "the one before") for one in before)
     text = f"{who(call)}'s {call.invoke.f} {error}"
-    return Finding({"error": text}, Violation(name, call, before, edges, text))
+    said = f"causal order is broken: a {call.invoke.f} {error}"
+    return Finding({"error": text}, Violation(name, call, before, edges, text, said))
 
 
 # Adya's G2: two transactions each read what the other inserts.
@@ -385,4 +389,5 @@ def _write_skew(calls: Sequence[Call]) -> Finding:
     text += "each does only if there is none"
     edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
     more = f" ({len(illegal):,} such keys)" if len(illegal) > 1 else ""
-    return Finding(data, Violation("write skew", other, (one,), edges, text + more))
+    said = "write skew: two transactions both inserted a row, where only one may"
+    return Finding(data, Violation("write skew", other, (one,), edges, text + more, said))

@@ -169,12 +169,13 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
         text += f" (and {more:,} more read{'s' if more > 1 else ''})"
     edges = [edge(half, read, "wr", "one account after the transfer") for half in halves]
     edges += [edge(read, half, "rw", "the other before it") for half in halves]
-    return Violation(NAMES[error.type], read, tuple(halves), tuple(edges), text)
+    said = f"a read of the accounts found {_said(error, total)}"
+    return Violation(NAMES[error.type], read, tuple(halves), tuple(edges), text, said)
 
 
 def _said(error: Error, total: int) -> str:
     if error.type == ACCOUNT:
-        return f"accounts that there are not: {', '.join(error.detail)}"
+        return f"accounts that do not exist: {', '.join(error.detail)}"
     if error.type == NULL:
         return f"no balance of account {', '.join(error.detail)}"
     if error.type == TOTAL:

@@ -63,12 +63,15 @@ def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
 def _wrong(read: Call, row: Sequence[int], acked: Sequence[Call], count: int) -> Violation:
     lowest, value, highest = row
     more = f" ({count} such reads)" if count > 1 else ""
+    could = f"; anything from {lowest} to {highest} was possible" if lowest < highest else ""
     if value > highest:
         text = f"{who(read)} read {value}, though at most {highest} can have been added by then"
-        return Violation("too high", read, (), (), text + more)
+        said = f"the counter is too high: it read {value}, but at most {highest} had been added"
+        return Violation("too high", read, (), (), text + more + could, said)
     text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
+    said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
     before = sorted(acked, key=ends)
     last = before[: bisect_right([ends(add) for add in before], read.invoke.time - 1)][-1:]
     edges = [edge(add, read, "rt", "") for add in last]
     edges += [edge(read, add, "rw", f"{value} is below {lowest}") for add in last]
-    return Violation("too low", read, tuple(last), tuple(edges), text + more)
+    return Violation("too low", read, tuple(last), tuple(edges), text + more + could, said)

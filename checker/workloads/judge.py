@@ -93,10 +93,15 @@ def _result(history: History, findings: dict[Any, Finding]) -> Result:
     of = "" if key is UNSET else f"key {wording.value(key)}: "
     wrong = [finding.wrong for finding in findings.values() if finding.wrong]
     drawn = tuple(
-        replace(anomaly(history, w.at, w.core, w.edges, w.words), name=w.name)
+        replace(
+            anomaly(history, w.at, w.core, w.edges, w.words, w.lost),
+            name=w.name,
+            headline=w.headline,
+        )
         for w in wrong[:DRAWN]
     )
-    return Result(verdict, f"{of}{cause}", data, drawn)
+    said = wrong[0].headline + wording.keys(key, len(wrong)) if wrong else ""
+    return Result(verdict, f"{of}{cause}", data, drawn, said)
 
 
 # Operations, and what they say.

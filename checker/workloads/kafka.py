@@ -43,6 +43,18 @@ EDGES = {  # between the two operations of an error, where they are not of one p
     "lost-write": "ww",
     "unseen": "rt",
 }
+HEADLINES = {  # by a part of the error's name; the first that fits
+    "G1a": "a message was delivered, though its send had failed",
+    "inconsistent-offsets": "one offset of a log had two different messages",
+    "duplicate": "a message is in its log twice",
+    "lost-write": "an acknowledged message was lost",
+    "unseen": "an acknowledged message was never delivered",
+    "precommitted-read": "a transaction polled its own message before it was committed",
+    "nonmonotonic-poll": "a consumer went back in its log",
+    "nonmonotonic-send": "a producer's messages were stored out of order",
+    "poll-skip": "a consumer skipped messages",
+    "": "transactions on the logs contradict each other",
+}
 
 Message = tuple[str, Hashable]  # a log's key and the value of the message
 Pairs = dict[str, list[tuple[int | None, Hashable]]]  # by key, (offset, value) in order
@@ -150,7 +162,9 @@ def _wrong(errors: Sequence[Error]) -> Violation:
         for (one, other), kind in zip(pairs, kinds, strict=False)
         if one is not other
     )
-    return Violation(first.type, at, tuple(others), edges, f"{first.type}: {first.text}{more}")
+    said = next(words for name, words in HEADLINES.items() if name in first.type)
+    text = f"{first.type}: {first.text}{more}"
+    return Violation(first.type, at, tuple(others), edges, text, said)
 
 
 def _shown(error: Error) -> dict[str, Any]:

@@ -37,7 +37,9 @@ class Answers:
         drawn = anomaly(history, wrong[0], (), (), f"node {first.node} {first.error[1]}")
         cause = f"line {history.line(first.index)}: node {first.node} {first.error[1]}"
         more = f" ({len(wrong) - 1:,} more such answers)" if len(wrong) > 1 else ""
-        drawn = replace(drawn, name="malformed answer")
+        drawn = replace(
+            drawn, name="malformed answer", headline=f"{first.node} sent a malformed answer"
+        )
         return Result(INVALID, cause + more, {MALFORMED: len(wrong)}, (drawn,))
 
 
@@ -57,7 +59,8 @@ class OkFraction:
         if fraction >= self._least:
             return Result(VALID, None, data)
         cause = f"{fraction:.3%} of all operations came out ok, and not {self._least:.3%}"
-        return Result(INVALID, cause, data)
+        said = f"only {fraction:.1%} of all operations succeeded"
+        return Result(INVALID, cause, data, headline=said)
 
 
 class Echo:
@@ -78,7 +81,8 @@ def _echoes(calls: Sequence[Call]) -> Finding:
         return Finding(data, lacks=None if heard else "nothing was echoed")
     first = wrong[0]
     text = f"{who(first)} said {first.invoke.value!r} and heard {answer(first).value!r}"
-    return Finding(data, Violation("wrong echo", first, (), (), text))
+    said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
+    return Finding(data, Violation("wrong echo", first, (), (), text, said))
 
 
 class Broadcast(EveryRead):
@@ -137,7 +141,8 @@ def _last_sums(calls: Sequence[Call]) -> Finding:
     text = (
         f"{answer(first).node} answered {answer(first).value} at the end, and the sum is {ranges}"
     )
-    return Finding(data, Violation("wrong sum", first, (), (), text))
+    said = f"the counter ended at {answer(first).value}, but the additions come to {ranges}"
+    return Finding(data, Violation("wrong sum", first, (), (), text, said))
 
 
 def _runs(bits: int) -> list[tuple[int, int]]:

@@ -107,7 +107,8 @@ class Mutex:
             edge(first.acquire, second.acquire, "rt", "held the lock"),
             edge(second.acquire, first.acquire, "ww", "held it, too"),
         )
-        return Violation("two holders", second.acquire, (first.acquire,), edges, text)
+        said = "the lock was granted before its holder had released it"
+        return Violation("two holders", second.acquire, (first.acquire,), edges, text, said)
 
 
 def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> str | None:
@@ -160,4 +161,5 @@ def _stale(before: Call, call: Call, count: int) -> Violation:
     if count > 1:
         text += f" ({count:,} such tokens)"
     edges = (edge(before, call, "rt", ""), edge(call, before, "ww", "its token is no higher"))
-    return Violation("old token", call, (before,), edges, text)
+    said = f"the lock gave out the fencing token {_token(call)} after {_token(before)}"
+    return Violation("old token", call, (before,), edges, text, said)

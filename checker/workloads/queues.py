@@ -82,7 +82,7 @@ def _total(calls: Sequence[Call], *, duplicates: bool) -> Finding:
     for value, take in taken:
         if value not in tried:
             text = f"{who(take)} took {wording.value(value)}, which nobody had tried to put in"
-            return Finding(data, Violation("unexpected value", take, (), (), text))
+            return Finding(data, Violation("unexpected value", take, (), (), text, _strange(value)))
     if kinds["duplicated"] and not duplicates:
         return Finding(data, _twice(kinds["duplicated"], taken))
     if not lost:
@@ -116,7 +116,13 @@ def _twice(duplicated: Counter[Hashable], taken: Sequence[Taken]) -> Violation:
     if len(duplicated) > 1:
         text += f" ({len(duplicated):,} such values)"
     first = takes[:1] if takes[0] is not takes[-1] else []  # one drain may have it twice
-    return Violation("taken twice", takes[-1], tuple(first), (), text)
+    values = wording.few([wording.value(value) for value in duplicated])
+    said = f"the queue delivered {values} more than once"
+    return Violation("taken twice", takes[-1], tuple(first), (), text, said)
+
+
+def _strange(value: Hashable) -> str:
+    return f"the queue delivered {wording.value(value)}, which had not been put in"
 
 
 def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None:
@@ -146,7 +152,8 @@ def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call])
     if lost.total() > 1:
         text += f" ({lost.total():,} such values)"
     edges = (edge(put, last, "rt", ""), edge(last, put, "rw", f"{value} is not there"))
-    return Violation("lost value", last, (put,), edges, text)
+    said = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
+    return Violation("lost value", last, (put,), edges, text, said, lost=put)
 
 
 class UnorderedQueue:
@@ -190,13 +197,15 @@ def _nowhere(
     if before[0] is not take:
         text += f", which {who(before[0])} had taken already"
         edges = (edge(before[0], take, "ww", "took it"), edge(take, before[0], "ww", "took it"))
-        return Violation("taken twice", take, (before[0],), edges, text)
+        said = f"the queue delivered {wording.value(value)} more often than it was put in"
+        return Violation("taken twice", take, (before[0],), edges, text, said)
     puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
     if not puts:
-        return Violation("value from nowhere", take, (), (), f"{text}, which nobody had put in")
+        text += ", which nobody had put in"
+        return Violation("value from nowhere", take, (), (), text, _strange(value))
     put = puts[0]
     is_late = put.invoke.time > ends(take)
     text += f", which {who(put)} {'put in only later' if is_late else 'had failed to put in'}"
     order = [edge(put, take, "wr", wording.value(value))]
     order += [edge(take, put, "rt", "")] if is_late else []
-    return Violation("value from nowhere", take, (put,), tuple(order), text)
+    return Violation("value from nowhere", take, (put,), tuple(order), text, _strange(value))

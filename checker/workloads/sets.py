@@ -9,6 +9,7 @@ from math import floor
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.explain import wording
 from weaklink.checker.violation import Violation, edge, ends, who
@@ -66,10 +67,13 @@ def _last_read(calls: Sequence[Call]) -> Finding:
     data |= {f"{name}-count": len(some) for name, some in kinds.items()}
     data |= {name: intervals(some) for name, some in kinds.items()}
     if lost:
-        return Finding(data, _absent("lost element", last, lost, acked[lost[0]]))
+        wrong = _absent("lost element", last, lost, acked[lost[0]])
+        said = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
+        return Finding(data, replace(wrong, headline=said, lost=acked[lost[0]]))
     if kinds["unexpected"]:
         text = f"{who(last)} read what nobody had tried to add: {_few(kinds['unexpected'])}"
-        return Finding(data, Violation("unexpected element", last, (), (), text))
+        said = f"the set holds {_few(kinds['unexpected'])}, which nobody had added"
+        return Finding(data, Violation("unexpected element", last, (), (), text, said))
     return Finding(data)
 
 
@@ -177,7 +181,10 @@ def _every_read(calls: Sequence[Call], *, linearizable: bool, timed: bool) -> Fi
         data |= {f"{name}-latencies": _quantiles(by_outcome[name]) for name in ("stable", "lost")}
     missed = lost or (worst if linearizable else [])
     if missed:
-        return Finding(data, _missed(missed, "lost" if lost else "stale", len(lost or stale)))
+        wrong = _missed(missed, "lost" if lost else "stale", len(lost or stale))
+        what = "lost" if lost else "missing from a read after they had been added"
+        said = f"{len(lost or stale):,} of {len(attempted):,} elements {what}"
+        return Finding(data, replace(wrong, headline=said))
     if repeated:
         return Finding(data, _twice(calls, repeated))
     return Finding(data, lacks=None if stable else "no read shows what was added")
@@ -280,8 +287,9 @@ def _twice(calls: Sequence[Call], repeated: Sequence[tuple[Hashable, int]]) -> V
     value = repeated[0][0]
     read = next(r for r in answered(calls, "read") if Counter(elements(r))[value] > 1)
     text = f"{who(read)} read {wording.value(value)} more than once"
+    said = f"a read returned {_few([value for value, _ in repeated])} more than once"
     more = f" ({len(repeated):,} such elements)" if len(repeated) > 1 else ""
-    return Violation("duplicate", read, (), (), text + more)
+    return Violation("duplicate", read, (), (), text + more, said)
 
 
 def _few(values: Collection[Any], count: int = 0) -> str:

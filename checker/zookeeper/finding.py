@@ -15,6 +15,41 @@ from weaklink.harness.history import History
 from weaklink.harness.op import INFO, INVOKE, WATCH
 
 MOST_OPS = 500  # of a window, nearest to the operation that is wrong
+HEADLINES = {  # by the names of findings
+    "acknowledged write lost": "an acknowledged write was lost",
+    "lost write passed over": "a session's write was lost, and its later writes went through",
+    "refused write done": "a write took effect, though it was refused",
+    "write reordered": "two writes took effect in the wrong order",
+    "write reordered in its session": "a session's writes took effect out of order",
+    "write seen before it was called": "a client saw a write before anybody had asked for it",
+    "zxid used twice": "two writes were given the same zxid",
+    "missed its own write": "a client did not see its own write",
+    "read moved back": "a client read older data than it had already seen",
+    "sync moved back": "a sync confirmed older data than its client had already seen",
+    "read older than its session": "a client read data from before its session began",
+    "stale sync": "a sync missed a write that had been acknowledged",
+    "stale after sync": "a client read stale data after a sync",
+    "state never committed": "a client read data that was never committed",
+    "reply differs from the state": "a reply does not match what the log says",
+    "torn multi": "only a part of a multi took effect",
+    "sequence number wrong": "a sequential znode got the wrong number",
+    "sequence number reused": "two sequential znodes got the same number",
+    "ephemeral outlived its session": "an ephemeral znode outlived its session",
+    "session ended early": "a session expired before its timeout",
+    "request after its session's end": "a request was served after its session had ended",
+    "lost watch": "a watch never fired, though its znode changed",
+    "event twice": "a watch fired twice",
+    "wrong event": "a watch reported the wrong change",
+    "event after reply": "a client saw a change before its watch told it",
+    "events out of order": "watches fired out of order",
+    "event that nobody asked for": "a client got an event without a watch",
+    "event without a change": "a watch fired, though nothing had changed",
+    "event after its session's end": "a watch fired after its session had ended",
+    "logs disagree": "two servers committed different entries at one place of the log",
+    "epoch went back": "the log goes back to an earlier epoch",
+    "zxid used twice in the log": "two entries of the log have the same zxid",
+    "no order explains it": "a client got an answer that no order of the requests explains",
+}
 
 
 class Force(Struct, frozen=True):
@@ -44,6 +79,13 @@ class Finding(Struct, frozen=True):
     def sentence(self) -> str:
         """The name, then what happened."""
         return f"{self.name}: {self.words}"
+
+    @property
+    def headline(self) -> str:
+        """What a user of ZooKeeper would notice."""
+        name = self.name.removesuffix(" after a move")
+        moved = " after it moved to another server" if name != self.name else ""
+        return HEADLINES.get(name, f"a guarantee of ZooKeeper is broken: {name}") + moved
 
 
 def anomaly(
@@ -75,6 +117,7 @@ def anomaly(
             if r.position is not None
         ),
         notes=_notes(finding, log),
+        headline=finding.headline,
     )
 
 
@@ -96,14 +139,16 @@ def _window(history: History, start: int, end: int, at: int, most: int) -> list[
 
 
 def _notes(finding: Finding, log: Log | None) -> tuple[str, ...]:
-    notes = [f"log, entry {e.index} at {zxid(e.position)}: {in_words(e)}" for e in finding.entries]
+    notes = [
+        f"log, entry {e.index} at zxid {zxid(e.position)}: {in_words(e)}" for e in finding.entries
+    ]
     if log is not None and log.entries:
         notes += [_entry(log, z) for z in dict.fromkeys(finding.zxids)]
     return tuple(notes)
 
 
 def _entry(log: Log, position: int) -> str:
-    """A line of the log in words: "log 1.35: setData /a 5, of session 0x100000002"."""
+    """A line of the log in words: "log 1:35: setData /a 5, of session 0x100000002"."""
     entry = log.at(position)
     if entry is None:
         there = log.by_index.get(position & INDEX)

@@ -226,7 +226,10 @@ def _shared(placed: Sequence[Write]) -> Iterator[Finding]:
             continue
         a, b = sorted((a, b), key=lambda r: r.ret)
         words = f"{who(a)} and {who(b)} were both given {zxid(p)}, which only one write can have"
-        forces = (Force(a, b, "ww", f"both at {zxid(p)}"), Force(b, a, "ww", f"both at {zxid(p)}"))
+        forces = (
+            Force(a, b, "ww", f"both at zxid {zxid(p)}"),
+            Force(b, a, "ww", f"both at zxid {zxid(p)}"),
+        )
         yield Finding("Z1", "zxid used twice", words, b, _line(b, a), (a, b), forces)
 
 
@@ -269,14 +272,14 @@ def _out_of_order(p: int, first: Request, q: int, later: Request) -> Finding:
     if later.kind == SYNC:
         name = "stale sync"
         words = (
-            f"{who(later)} confirmed only {zxid(q)}, though {who(first)} {ended} at {zxid(p)}, "
-            f"{gap} the sync was called"
+            f"{who(later)} confirmed only {zxid(q)}, though {who(first)} {ended} at zxid "
+            f"{zxid(p)}, {gap} the sync was called"
         )
     else:
         name = "write reordered"
         words = (
-            f"{who(later)} was put at {zxid(q)}, {'not after' if p == q else 'before'} "
-            f"{who(first)} at {zxid(p)}, which {ended} {gap} it was called"
+            f"{who(later)} was put at zxid {zxid(q)}, {'not after' if p == q else 'before'} "
+            f"{who(first)} at zxid {zxid(p)}, which {ended} {gap} it was called"
         )
     forces = (
         Force(first, later, "rt", "returned before it was called"),
@@ -326,8 +329,8 @@ def _session(
         assert p is not None
         if p < own:
             words = (
-                f"{who(r)} was answered from {zxid(p)}, but its session was only made at "
-                f"{zxid(own)}"
+                f"{who(r)} was answered from zxid {zxid(p)}, but its session was only made at "
+                f"zxid {zxid(own)}"
             )
             which = "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
             name = f"{which} older than its session"
@@ -359,8 +362,9 @@ def _stale(r: Request, sync: Request, write: Request) -> Finding:
     p, q = r.position or 0, write.position or 0
     gap = show(sync.call - write.ret)
     words = (
-        f"{who(r)} was answered from {zxid(p)}, though a sync of its session had come before it, "
-        f"and {who(write)} had been answered at {zxid(q)}, {gap} before that sync was called"
+        f"{who(r)} was answered from zxid {zxid(p)}, though a sync of its session had come before "
+        f"it, and {who(write)} had been answered at zxid {zxid(q)}, {gap} before that sync was "
+        "called"
     )
     forces = (
         Force(write, sync, "rt", "returned before it was called"),
@@ -377,8 +381,8 @@ def _back(r: Request, top: Request) -> Finding:
     if r.kind == WRITE:
         name = "write reordered in its session"
         words = (
-            f"{who(r)} was put at {zxid(p)}, though {who(top)}, which comes before it in the same "
-            f"session, {'was at' if top.kind == WRITE else 'had seen'} {zxid(q)} already"
+            f"{who(r)} was put at zxid {zxid(p)}, though {who(top)}, which comes before it in the "
+            f"same session, {'was at' if top.kind == WRITE else 'had seen'} {zxid(q)} already"
         )
         rule = "Z2"
     else:
@@ -389,8 +393,8 @@ def _back(r: Request, top: Request) -> Finding:
         if moved:
             name += " after a move"
         words = (
-            f"{who(r)} was answered from {zxid(p)}, though {who(top)}, which comes before it in "
-            f"the same session, {'was at' if own else 'had seen'} {zxid(q)}"
+            f"{who(r)} was answered from zxid {zxid(p)}, though {who(top)}, which comes before it "
+            f"in the same session, {'was at' if own else 'had seen'} {zxid(q)}"
         )
     forces = (
         Force(top, r, "session", "comes before it in the session"),
@@ -463,9 +467,10 @@ def _last_writes(requests: Sequence[Request], expired: Mapping[str, int]) -> dic
 
 def _early(name: str, ended: int, timeout: int, write: Request, seen: Request) -> Finding:
     words = (
-        f"session {name}, whose timeout is {show(timeout * MS)}, was expired at {zxid(ended)}, by "
-        f"the time at which {who(seen)} was answered from {zxid(seen.position or 0)}, though "
-        f"{who(write)}, which was done, had been called only {show(seen.ret - write.call)} before"
+        f"session {name}, whose timeout is {show(timeout * MS)}, was expired at zxid "
+        f"{zxid(ended)}, by the time at which {who(seen)} was answered from zxid "
+        f"{zxid(seen.position or 0)}, though {who(write)}, which was done, had been called only "
+        f"{show(seen.ret - write.call)} before"
     )
     core = (write, seen) if seen is not write else (write,)
     return Finding("Z9", "session ended early", words, seen, seen.done, core, zxids=(ended,))

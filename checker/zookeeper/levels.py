@@ -216,11 +216,11 @@ def first_stale(witness: Witness) -> Stale | None:
             floors[at] = reached
             if own is not None and own <= reached and r.kind != READ:
                 words = f"what was told before {who(r)} was called is of {zxid(reached)} or later"
-                return Stale(r, f"{words}, and it is at {zxid(own)}")
+                return Stale(r, f"{words}, and it is at zxid {zxid(own)}")
         elif r.kind == READ:
             place = stretches.earliest(r, floors[at])
             if place == NOWHERE:
-                words = f"{who(r)} was told what was right at {zxid(r.position or 0)}"
+                words = f"{who(r)} was told what was right at zxid {zxid(r.position or 0)}"
                 return Stale(r, f"{words}, but {zxid(floors[at])} had been told of before")
             reached = max(reached, place)
         elif own is not None:

@@ -111,7 +111,7 @@ def _acknowledged(
     if log.covers(position) or log.is_past(position):
         elsewhere = _entry_of(r, log)
         if elsewhere is not None:
-            why = f"it is in the log at {zxid(elsewhere.position)}"
+            why = f"it is in the log at zxid {zxid(elsewhere.position)}"
         elif entry is not None:
             why = f"the log has another entry there ({entry.type})"
         else:
@@ -120,7 +120,7 @@ def _acknowledged(
 
 
 def _lost(r: Request, why: str) -> Finding:
-    words = f"{who(r)} was acknowledged at {zxid(r.position or 0)}, but {why}"
+    words = f"{who(r)} was acknowledged at zxid {zxid(r.position or 0)}, but {why}"
     name, at = "acknowledged write lost", (r.position or 0,)
     return Finding("Z8", name, words, r, r.done, (r,), zxids=at)
 
@@ -230,8 +230,8 @@ def log_rules(log: Log, placed: Placed) -> Iterator[Finding]:
     for a, b in log.backward[:1]:
         what = "epoch went back" if b.term < a.term else "zxid used twice in the log"
         text = (
-            f"entry {b.index} of the log ({b.type}) is at {zxid(b.position)}, and entry {a.index} "
-            f"before it ({a.type}) at {zxid(a.position)}"
+            f"entry {b.index} of the log ({b.type}) is at zxid {zxid(b.position)}, and entry "
+            f"{a.index} before it ({a.type}) at zxid {zxid(a.position)}"
         )
         yield _finding(what, text, (a, b), placed, last)
 
@@ -239,7 +239,7 @@ def log_rules(log: Log, placed: Placed) -> Iterator[Finding]:
 def _differing(a: Entry, b: Entry) -> tuple[str, str]:
     """Two entries in words, such that they can be told apart: with each other field that differs
     where what they say is the same."""
-    phrases = [f"{in_words(entry)} at {zxid(entry.position)}" for entry in (a, b)]
+    phrases = [f"{in_words(entry)} at zxid {zxid(entry.position)}" for entry in (a, b)]
     if phrases[0] != phrases[1]:
         return phrases[0], phrases[1]
     fields = [name for name in FIELDS if getattr(a, name) != getattr(b, name)]

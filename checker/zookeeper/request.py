@@ -188,9 +188,9 @@ def zxid(position: int) -> str:
     """A zxid as people write it: epoch and index.
 
     >>> zxid(2 << 32 | 15)
-    '2.15'
+    '2:15'
     """
-    return f"{position >> 32}.{position & 0xFFFFFFFF}"
+    return f"{position >> 32}:{position & 0xFFFFFFFF}"
 
 
 def what(r: Request) -> str:

@@ -199,8 +199,8 @@ class Comparison:
         what = " ".join((step.type, *paths_of(step.type, step.value)))
         subject = f"{what} of session {step.session}" if r is None else who(r)
         text = (
-            f"{subject} was carried out at {zxid(step.position)}, though its session had ended at "
-            f"{zxid(ended)}"
+            f"{subject} was carried out at zxid {zxid(step.position)}, though its session had "
+            f"ended at zxid {zxid(ended)}"
         )
         shown = r or self._latest.get(step.session or "")
         line = max(shown.done, shown.at) if shown is not None else 0
@@ -216,8 +216,8 @@ class Comparison:
             ended = self.closed[r.session]
             if r.position >= ended:
                 text = (
-                    f"{who(r)} was answered from {zxid(r.position)}, though its session had ended "
-                    f"at {zxid(ended)}"
+                    f"{who(r)} was answered from zxid {zxid(r.position)}, though its session had "
+                    f"ended at zxid {zxid(ended)}"
                 )
                 name = "request after its session's end"
                 yield Finding("Z9", name, text, r, r.done, (r,), zxids=(ended,))
@@ -357,7 +357,7 @@ class Comparison:
         if position & INDEX and self._log.is_past(position):
             if position not in self._dirty:
                 self._dirty.add(position)
-                text = f"{who(r)} was answered from {zxid(position)}, which is not in the log"
+                text = f"{who(r)} was answered from zxid {zxid(position)}, which is not in the log"
                 yield Finding("Z7", "state never committed", text, r, r.done, (r,))
             return
         self._unsure.reach(self._log.place(position), self.replay)
@@ -450,7 +450,7 @@ class Comparison:
         if "?sequential" in difference.paths:
             created = _name(r.result)
             given = replay.touched.get(created) if created else None
-            again = f": {created} had been given at {zxid(given[0])}" if given else ""
+            again = f": {created} had been given at zxid {zxid(given[0])}" if given else ""
             earlier = by_zxid.get(given[0]) if given else None
             if given and given[0] < position:
                 return "Z10", "sequence number reused", again, (earlier,) if earlier else ()
@@ -461,13 +461,13 @@ class Comparison:
                 continue
             if "no-node" not in difference.text and "did not see" not in difference.text:
                 maker = self._maker(r, path)
-                text = f": {path} was ephemeral, and its session had ended at {zxid(last[0])}"
+                text = f": {path} was ephemeral, and its session had ended at zxid {zxid(last[0])}"
                 return "Z9", "ephemeral outlived its session", text, maker
         multi = self._torn(r, position, difference)
         if multi is not None:
             cause = multi.request
             was = "had been refused" if multi.error is not None else "is all or nothing"
-            text = f": the multi at {zxid(multi.position)}, which {was}, was done in part"
+            text = f": the multi at zxid {zxid(multi.position)}, which {was}, was done in part"
             return "Z11", "torn multi", text, (cause,) if cause and cause is not r else ()
         causes = [
             by_zxid.get(z) for z in dict.fromkeys((*self._last(difference), *difference.zxids))
@@ -517,7 +517,7 @@ class Comparison:
         last = max(self._last(difference), default=0)
         if not last or last == position:
             return ""
-        return f"; what it is about had last changed at {zxid(last)}"
+        return f"; what it is about had last changed at zxid {zxid(last)}"
 
 
 def _force(cause: Request, r: Request, position: int) -> Force:

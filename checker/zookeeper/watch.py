@@ -280,7 +280,7 @@ class _Session:
             if top is not None and event.position < top.position:
                 text = (
                     f"{self._sentence(event)} only after it had been told that {top.path} was "
-                    f"{_verb(top.type)} at {zxid(top.position)}"
+                    f"{_verb(top.type)} at zxid {zxid(top.position)}"
                 )
                 at = self._before(event.line)
                 yield self._finding("W3", "events out of order", text, at, event)
@@ -291,7 +291,9 @@ class _Session:
         """Findings about events after the session's end."""
         for event in self._events:
             if ended is not None and event.position > ended:
-                text = f"{self._sentence(event)}, though the session had ended at {zxid(ended)}"
+                text = (
+                    f"{self._sentence(event)}, though the session had ended at zxid {zxid(ended)}"
+                )
                 at = self._before(event.line)
                 yield self._finding("W6", "event after its session's end", text, at, event)
 
@@ -330,8 +332,9 @@ class _Session:
                 continue
             watch = self._latest(event)
             text = (
-                f"{who(reply)} was answered from {zxid(reply.position or 0)} before its session "
-                f"was told that {event.path} was {_verb(event.type)} at {zxid(event.position)}"
+                f"{who(reply)} was answered from zxid {zxid(reply.position or 0)} before its "
+                f"session was told that {event.path} was {_verb(event.type)} at zxid "
+                f"{zxid(event.position)}"
             )
             if watch is None:
                 yield self._finding("W1", "event after reply", text, reply, event)
@@ -390,8 +393,8 @@ class _Session:
         types = self._types_at(slot, z)
         text = (
             f"{who(watch.request)} had set a watch, and {slot[0]} was {_verb(types[0])} at "
-            f"{zxid(z)}, but its session never heard of it, though {who(reply)} was answered from "
-            f"{zxid(reply.position or 0)}"
+            f"zxid {zxid(z)}, but its session never heard of it, though {who(reply)} was answered "
+            f"from zxid {zxid(reply.position or 0)}"
         )
         return self._story("W4", "lost watch", text, watch, z, reply, reply.done)
 
@@ -401,7 +404,7 @@ class _Session:
         through = f" through {event.node}" if event.node else ""
         return (
             f"session {self._session} was told{through} that {event.path} was "
-            f"{_verb(event.type)} at {zxid(event.position)}"
+            f"{_verb(event.type)} at zxid {zxid(event.position)}"
         )
 
     def _before(self, line: int) -> Request | None:
@@ -418,7 +421,7 @@ class _Session:
         core = tuple(r for r in (change, at) if r is not None)
         forces: tuple[Force, ...] = ()
         if change is not None and at is not None and change is not at:
-            forces = (Force(change, at, "event", f"{event.type} at {zxid(event.position)}"),)
+            forces = (Force(change, at, "event", f"{event.type} at zxid {zxid(event.position)}"),)
         return Finding(rule, name, text, at, event.line, core, forces, (event.position,))
 
     def _story(

@@ -14,8 +14,9 @@ from weaklink.harness.commands.run import plain_verdicts, write_index
 from weaklink.harness.commands.terminal import say, say_json
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 from weaklink.harness.error import PlanError, UserError
-from weaklink.harness.outcome import EXIT_BROKEN, Judged, judge, worst_within
+from weaklink.harness.outcome import EXIT_BROKEN, Judged, headline, judge, worst_within
 from weaklink.harness.report.gallery import ANOMALIES, DRAWN
+from weaklink.harness.report.words import clean
 from weaklink.harness.run import check_all, of_a_part
 from weaklink.harness.store import StoredRun, ask_inside, load_run
 
@@ -86,7 +87,9 @@ def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
     if json:
         say_json(_plain(folder, again, code))
         return code
-    say(f"{folder}: {words.verdicts(system_name(again.run.plan), again.judged, code)}")
+    summary = words.verdicts(system_name(again.run.plan), again.judged, code)
+    said = clean(headline(again.judged))
+    say(f"{folder}: {said}\n  {summary}" if said else f"{folder}: {summary}")
     for text in words.reasons(again.judged):
         say(f"  {text}")
     for note in again.notes:
@@ -129,7 +132,12 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
     results = check_all(checkers, run.history, time_limit)
     for name, stored in before.items():
         if name not in results and stored.get("verdict") in (VALID, INVALID, UNKNOWN):
-            results[name] = Result(stored["verdict"], stored.get("cause"), stored.get("data") or {})
+            results[name] = Result(
+                stored["verdict"],
+                stored.get("cause"),
+                stored.get("data") or {},
+                headline=str(stored.get("headline") or ""),
+            )
     if "convergence" not in results and not run.history.dumps:
         ended += ("convergence is not judged: nothing is kept of what the nodes held",)
     expect = run.plan.expect

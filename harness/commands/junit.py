@@ -62,7 +62,7 @@ def _case(run: RunResult, excused: Collection[int]) -> xml.Element:
     if run.exit in excused:
         tag = "skipped"
     reasons = _reasons(run)
-    message = reasons[0] if reasons else run.failure
+    message = run.headline or run.failure
     problem = xml.SubElement(case, tag, type=OUTCOMES[run.exit], message=_fit(message))
     lines = [
         *reasons,

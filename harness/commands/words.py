@@ -69,8 +69,8 @@ _COLOURS = {EXIT_OK: "green", EXIT_WRONG: "red", EXIT_UNKNOWN: "yellow", EXIT_BR
 
 
 def paragraph(outcome: RunResult, plan: Plan) -> str:
-    """A run in a few lines: verdict, why, the picture, the report, and how to run it again. One of
-    many that came out as expected is a line."""
+    """A run in a few lines: what went wrong, the verdicts, why, the picture, the report, and how to
+    run it again. One of many that came out as expected is a line."""
     summary = verdicts(system_name(plan), outcome.results, outcome.exit)
     head = summary if summary.startswith(f"{outcome.plan}: ") else f"{outcome.plan}: {summary}"
     facts = f"{several(outcome.ops, 'operation')} in {outcome.duration_s:.1f} s"
@@ -79,6 +79,8 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     if plan.test_count > 1 and outcome.exit == EXIT_OK and not outcome.notes:
         return f"{head} ({ran})" + (f": {outcome.folder}" if outcome.folder else "")
     lines = [head, f"  {ran}"]
+    if outcome.headline and outcome.results:
+        lines[:1] = [f"{outcome.plan}: {clean(outcome.headline)}", f"  {summary}"]
     lines += [f"  {text}" for text in planted(plan, outcome.results, program())]
     lines += [f"  {text}" for text in reasons(outcome.results)]
     lines += [f"  {label:<8} {path}" for label, path in _files(outcome.folder)]

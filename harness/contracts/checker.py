@@ -96,7 +96,7 @@ class Anomaly(Struct, frozen=True):
     operations in it (both by invocation index); `edges` what forces the contradiction; `sentence`
     says it in words; `seen` are the indices of lines that complete nothing (a watch event, the end
     of a session) and bear on it. `name` says in a few words what is wrong with the operation at
-    `at`; `places` say of operations where in the system's own order they are ("zxid 1.35");
+    `at`; `places` say of operations where in the system's own order they are ("zxid 1:35");
     `notes` are lines to be read beside the picture, such as entries of the log. The picture goes on
     `until` then, where something that came after the core bears on it. `headline` is the picture's
     title: what happened to the user's data, in a few words.

@@ -11,6 +11,7 @@ from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
 from weaklink.harness.fault_interval import FaultInterval
 from weaklink.harness.history import History
 from weaklink.harness.message_log import FILE as MESSAGES
+from weaklink.harness.outcome import capital
 from weaklink.harness.report import anomaly as picture, explorer, spacetime
 from weaklink.harness.report.lanes import index_calls, observed
 from weaklink.harness.report.notes import Notes
@@ -82,9 +83,9 @@ def _clear(folder: Path) -> None:
 
 
 def _title(checker: str, anomaly: Anomaly) -> str:
-    words = say_plainly(checker, INVALID)
+    words = anomaly.headline or say_plainly(checker, INVALID)
     key = "" if anomaly.key is None else f" · key {show_value(anomaly.key)}"
-    return f"{words[:1].upper()}{words[1:]}{key}"
+    return capital(clean(words)) + key
 
 
 def _stems(anomalies: Sequence[Anomaly]) -> list[str]:

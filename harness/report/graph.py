@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import pairwise, permutations
-from math import ceil, hypot
+from itertools import combinations, pairwise, permutations, product
+from math import ceil, dist, hypot
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 MAX_NODES = 8
 KINDS: dict[str, tuple[str, str, str]] = {  # colour, short words, what it means
-    "rt": ("#7A848F", "real time", "had returned before the other was called"),
-    "process": ("#2B8A3E", "process order", "was done earlier by the same process"),
+    "rt": (SOFT, "real time", "had returned before the other was called"),
+    "process": ("#1F7A33", "process order", "was done earlier by the same process"),
     "wr": ("#0B63CE", "read from", "wrote the value that the other read"),
     "ww": ("#111111", "version order", "wrote the value before the other's"),
     "zxid": ("#111111", "zxid order", "has the lower zxid"),
@@ -98,10 +98,10 @@ def draw(
     left, top, right, bottom = box
     nodes, circle = nodes_of(anomaly, calls), cycle_of(anomaly)
     edges = _edges(anomaly, nodes)
-    head = "What forces the contradiction" if circle else "The operations that bear on it"
+    head = "What forces the contradiction" if circle else "The operations involved"
     axes.text(left, top + 8, head, size=10.5, weight="bold", va="center")
-    note = "an arrow leads from what must have come first"
-    note += "; the thick ones go round in a circle" if circle else ""
+    note = "each arrow starts at what must come first"
+    note += "; the thick ones form a cycle" if circle else ""
     if len(nodes) < len({*anomaly.core, anomaly.at}):
         note += f"; {len(nodes)} of {len({*anomaly.core, anomaly.at})} drawn"
     axes.text(left, top + 23, fit(note, right - left, 8), size=8, va="center", color=SOFT)
@@ -268,17 +268,51 @@ def _edges(anomaly: Anomaly, nodes: Sequence[int]) -> list[Edge]:
 def _curves(
     edges: Sequence[Edge], places: Mapping[int, Box], area: tuple[float, float, float, float]
 ) -> list[list[Point]]:
-    """A bent line for each edge (21 points, from middle to middle), chosen to keep clear of the
-    boxes and of the lines before it."""
+    """A bent line for each edge (from middle to middle), which keeps clear of the other boxes, and
+    where it can of the lines before it."""
     curves: list[list[Point]] = []
+    detours = 0
     for edge in edges:
         a, b = places[edge.source], places[edge.target]
         two = any(e.source == edge.target and e.target == edge.source for e in edges)
         bends = (0.32, 0.45, 0.2) if two else (0.0, 0.18, -0.18, 0.32, -0.32, 0.5, -0.5)
         options = [_bend(a, b, bend) for bend in bends]
         others = [p for n, p in places.items() if n not in (edge.source, edge.target)]
-        curves.append(min(options, key=lambda curve: _cost(curve, others, curves, area)))
+        clear = [curve for curve in options if not _hits(curve, others)]
+        if not clear:
+            detours += 1
+            clear = [_around(a, b, others, 7.0 + 4.0 * (detours % 3))]
+        curves.append(min(clear, key=lambda curve: _cost(curve, others, curves, area)))
     return curves
+
+
+def _hits(line: Sequence[Point], boxes: Sequence[Box]) -> bool:
+    """Whether a line runs behind one of the boxes, or touches it."""
+    for p, q in pairwise(line):
+        points = _fine((p, q), ceil(dist(p, q) / 3) + 1)
+        if any(box.covers(point, 3) for box in boxes for point in points):
+            return True
+    return False
+
+
+def _around(a: Box, b: Box, boxes: Sequence[Box], margin: float) -> list[Point]:
+    """The shortest line from one box to another that passes the corners of all others at this
+    distance; a straight one where they leave no way."""
+    import networkx as nx
+
+    ends = [(a.x, a.y), (b.x, b.y)]
+    corners = [
+        (box.x + i * (box.w / 2 + margin), box.y + j * (box.h / 2 + margin))
+        for box in boxes
+        for i, j in product((-1, 1), repeat=2)
+    ]
+    ways: nx.Graph[Point] = nx.Graph()
+    ways.add_nodes_from(ends)
+    for p, q in combinations([*ends, *corners], 2):
+        if not _hits((p, q), boxes):
+            ways.add_edge(p, q, weight=dist(p, q))
+    way = nx.shortest_path(ways, *ends, weight="weight") if nx.has_path(ways, *ends) else ends
+    return [*_fine(way, 8), ends[1]]
 
 
 def _cost(

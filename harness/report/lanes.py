@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
-from weaklink.harness.op import INVOKE, WATCH, Op
+from weaklink.harness.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.canvas import width
-from weaklink.harness.report.words import describe, node_of, outcome, show_value
+from weaklink.harness.report.words import READS, describe, node_of, outcome, show_value
 
 MAX_LANES, MAX_OPS, MAX_CORE = 11, 70, 12
 SIZE = 9.0  # points, of a bar's words
@@ -76,11 +76,12 @@ def core_of(anomaly: Anomaly, calls: Mapping[int, Call], most: int = MAX_CORE) -
 
 def choose(anomaly: Anomaly, calls: Mapping[int, Call], window: tuple[Nanos, Nanos]) -> list[Call]:
     """The operations worth drawing: the core, then those of the window that are nearest to the one
-    that cannot be placed, at most MAX_OPS in MAX_LANES lanes; by invocation."""
+    that cannot be placed, at most MAX_OPS in MAX_LANES lanes; by invocation. Reads without an
+    answer are left out: they neither saw nor changed anything."""
     indices = core_of(anomaly, calls)
     core = [calls[i] for i in indices]
     others = [calls[i] for i in {*anomaly.ops, *anomaly.core} if i in calls and i not in indices]
-    others = [call for call in others if is_within(call, window)]
+    others = [call for call in others if is_within(call, window) and not is_idle(call)]
     middle = calls[anomaly.at].invoke.time if anomaly.at in calls else window[0]
     others.sort(key=lambda call: (distance(call, middle), call.invoke.index))
     return with_room(core, others, MAX_OPS, MAX_LANES)
@@ -100,6 +101,11 @@ def with_room(
             processes.add(call.invoke.process)
             chosen.append(call)
     return sorted(chosen, key=lambda call: call.invoke.index)
+
+
+def is_idle(call: Call) -> bool:
+    """Whether a call is a read that got no answer."""
+    return call.invoke.f in (*READS, "elements") and outcome(call) != OK
 
 
 def is_within(call: Call, window: tuple[Nanos, Nanos]) -> bool:

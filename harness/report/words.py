@@ -207,7 +207,7 @@ def _token(op: Op, answer: Any) -> str | None:
         return None
     if not isinstance(token, int):
         return DONE
-    return f"token {token >> 32}.{token & 0xFFFFFFFF}" if token >> 32 else f"token {token}"
+    return f"token {token >> 32}:{token & 0xFFFFFFFF}" if token >> 32 else f"token {token}"
 
 
 def _without_stats(value: Any) -> Any:

@@ -33,6 +33,7 @@ from weaklink.harness.promise import Promise
 from weaklink.systems import DATABASES
 from weaklink.systems.external.calls import HTTP, REDIS, RUN, SQL, Call, CallClient, Target
 from weaklink.systems.external.clients.answer import HeardClient, Texts
+from weaklink.systems.external.clients.template import READS
 from weaklink.systems.external.program import Program
 from weaklink.systems.external.sql import SqlDatabase
 
@@ -128,7 +129,7 @@ class Services(Database):
         self.managers = tuple(node for node in self._of if node not in self.nodes)
         asked = self._parts[front]
         self.supports = frozenset(self._calls) or getattr(asked, "supports", frozenset())
-        self.reads = frozenset() if self._calls else asked.reads
+        self.reads = self.supports & READS if self._calls else asked.reads
         self.keyless = frozenset() if self._calls else asked.keyless
         self.slow_clients = not self._calls and asked.slow_clients
         self.limits = {} if self._calls else asked.limits

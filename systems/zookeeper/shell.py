@@ -144,9 +144,9 @@ def zxid(position: int) -> str:
     """A zxid as epoch and index.
 
     >>> zxid(1 << 32 | 7)
-    '1.7'
+    '1:7'
     """
-    return f"{position >> 32}.{position & 0xFFFFFFFF}"
+    return f"{position >> 32}:{position & 0xFFFFFFFF}"
 
 
 def children_of(path: str) -> str:
