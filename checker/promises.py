@@ -78,12 +78,7 @@ class Kept:
             words = fault_words(background(history), int(line.get("asked", at)), at)
             return Result(INVALID, cause + words, data, headline=said)
         first, *others = touched
-        how = "acknowledged" if is_ok(first) else "called"
-        time = ends(first) if is_ok(first) else first.invoke.time
-        sentence = f"{cause}; the first {first.invoke.f} concerned was {how} at {show(time)}"
-        drawn = anomaly(
-            history, first, others[:LISTED], (), sentence, first if is_ok(first) else None
-        )
+        drawn = anomaly(history, first, others[:LISTED], (), cause, first if is_ok(first) else None)
         return Result(INVALID, cause, data, (replace(drawn, name=broken.name, headline=said),))
 
 

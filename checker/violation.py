@@ -11,7 +11,9 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.explain import wording
 from weaklink.checker.model import freeze, tag
+from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result
 from weaklink.harness.fault_interval import around_acknowledgement, background, fault_words
 from weaklink.harness.history import Call, History
@@ -83,7 +85,11 @@ def anomaly(
     if lost is None:
         words, until = fault_words(faults, start, ends(at)), None
     else:
-        words, until = around_acknowledgement(faults, ends(lost), lost.invoke.node)
+        node = lost.completion.node if lost.completion else UNSET
+        around, until = around_acknowledgement(faults, ends(lost), node)
+        through = "" if node is UNSET else f" through {node}"
+        when = f" at {show(ends(lost))}{around}" if history.timed else ""
+        words = f"; {wording.say(lost).what} was acknowledged{through}{when}"
     return Anomaly(
         sentence=sentence + words,
         at=at.invoke.index,

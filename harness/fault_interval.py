@@ -241,7 +241,11 @@ def _claims(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInte
             if any(said[other] == said[node] for other in said if other != node):
                 del said[node]  # it has been replaced
         up = sorted(node for node in said if node not in gone)
-        label = ", ".join(f"{role} {node}" for role in LEADING for node in up if said[node] == role)
+        label = ", ".join(
+            f"{role}{'s' * (len(nodes) > 1)} {' and '.join(nodes)}"
+            for role in LEADING
+            if (nodes := [node for node in up if said[node] == role])
+        )
         if found and found[-1].end == start and found[-1].label == label:
             start = found.pop().start
         if label:
@@ -304,19 +308,18 @@ def fault_words(
 def around_acknowledgement(
     bands: Sequence[FaultInterval], time: Nanos, node: str | UnsetType = UNSET
 ) -> tuple[str, Nanos | None]:
-    """The end of a sentence about something that was acknowledged at this time, and lost: the fault
-    in force then, and the next one, with its start. Either may have caused it."""
+    """The end of a sentence about something that was acknowledged at this time, and then lost: the
+    fault in force then and the next one, since either may be the cause; and when the next began."""
     faults = faults_of(bands)
     during = [band for band in faults if band.start <= time <= band.end]
     fault = max(during, key=lambda band: (node in band.nodes, band.start), default=None)
     later = min((b for b in faults if b.start > time), key=lambda band: band.start, default=None)
     phrases = [f"{show(time - fault.start)} after {fault.label}"] if fault else []
     phrases += [f"{show(later.start - time)} before {later.label}"] if later else []
-    words = f"; it was acknowledged {' and '.join(phrases)}" if phrases else ""
-    return words, later.start if later else None
+    return f", {' and '.join(phrases)}" if phrases else "", later.start if later else None
 
 
 def _began(label: str) -> str:
     """An epoch's label as the end of a sentence: "epoch 4 began (leader n2)"."""
     epoch, _, who = label.rpartition(": ")
-    return f"{epoch} began ({who})" if epoch else f"the change to {who}"
+    return f"{epoch} began ({who})" if epoch else f"the roles changed ({who})"

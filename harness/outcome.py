@@ -159,7 +159,7 @@ def finding(name: str, judged: Judged) -> str:
     >>> finding("lost", Judged(UNKNOWN, VALID, "nothing was added"))
     'no verdict from the check "lost": nothing was added'
     """
-    check = f'the {"promise" if " " in name else "check"} "{name}"'
+    check = called(name)
     if judged.verdict == VALID:
         return f"{check} was expected to fail, but nothing wrong was found"
     if judged.verdict == UNKNOWN:
@@ -167,6 +167,11 @@ def finding(name: str, judged: Judged) -> str:
     if name == "invariants" and not judged.headline:
         return f"an invariant is broken: {gist(judged.cause or '')}"
     return _shortened(judged.headline) or gist(judged.cause or f"{check} failed")
+
+
+def called(name: str) -> str:
+    """A checker in a sentence. The name of a user's promise is a sentence itself."""
+    return f'the {"promise" if " " in name else "check"} "{name}"'
 
 
 def gist(cause: str) -> str:

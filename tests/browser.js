@@ -12,6 +12,15 @@ window.measures = (() => {
   });
   const isOver = (box, pixels) => box.right - box.left > pixels && box.bottom - box.top > pixels;
 
+  // The rectangle to which a part of a picture is clipped, if any.
+  function clipOf(part) {
+    const id = part.getAttribute("clip-path")?.slice(5, -1), rect = id && document.getElementById(id).firstElementChild;
+    if (!rect) return null;
+    const [x, y, w, h] = [rect.x, rect.y, rect.width, rect.height].map((length) => length.baseVal.value);
+    const [a, b] = [[x, y], [x + w, y + h]].map((point) => new DOMPoint(...point).matrixTransform(part.getScreenCTM()));
+    return { left: a.x, top: a.y, right: b.x, bottom: b.y };
+  }
+
   // Each line of each text: the box of its letters, the part of it that is in view, and whether
   // the rest is cut off for good, since no scrolling shows it.
   function lines() {
@@ -29,8 +38,8 @@ window.measures = (() => {
         let seen = box, isCut = false, scrolls = false;
         for (let outer = element; outer !== document.body; outer = outer.parentElement) {
           const { overflowX } = getComputedStyle(outer);
-          if (overflowX === "visible" || outer.ownerSVGElement) continue;
-          const frame = outer.getBoundingClientRect();
+          const frame = outer.ownerSVGElement ? clipOf(outer) : overflowX !== "visible" && outer.getBoundingClientRect();
+          if (!frame) continue;
           scrolls ||= overflowX === "auto" || overflowX === "scroll";
           isCut ||= !scrolls && (box.left < frame.left - 1 || box.right > frame.right + 1
             || box.top < frame.top - 1 || box.bottom > frame.bottom + 1);
@@ -70,18 +79,16 @@ window.measures = (() => {
   const scrolls = (e) => /auto|scroll/.test(getComputedStyle(e).overflowX)
     && (e.scrollWidth > e.clientWidth + 1 || e.scrollHeight > e.clientHeight + 1);
 
-  // Notes from now on what gets the focus. Returns how often to press Tab to get everywhere.
-  function watchFocus() {
-    addEventListener("keyup", () => {
-      const style = getComputedStyle(document.activeElement);
-      reached.set(document.activeElement, style.outlineStyle !== "none" && parseFloat(style.outlineWidth) > 0);
-    });
-    return all().filter((e) => isShown(e) && (e.matches(OPERABLE) || scrolls(e))).length + 1;
+  // Notes what has the focus. False once Tab has left the page, or has come round.
+  function noteFocus() {
+    const element = document.activeElement, style = getComputedStyle(element);
+    if (element === document.body || reached.has(element)) return false;
+    reached.set(element, style.outlineStyle !== "none" && parseFloat(style.outlineWidth) > 0);
+    return true;
   }
 
   // Something to click on may also be a part of what has the focus, or hold it.
   function outOfReach() {
-    reached.delete(document.body);
     const focused = [...reached.keys()];
     const isMissed = (e) => e.matches(OPERABLE)
       ? !e.disabled && !reached.has(e)
@@ -93,5 +100,5 @@ window.measures = (() => {
     ];
   }
 
-  return { misplaced, inView, watchFocus, outOfReach };
+  return { misplaced, inView, noteFocus, outOfReach };
 })();

@@ -24,6 +24,7 @@ import pytest
 WIDTHS = (1400, 390)  # a desk, a phone
 SCHEMES = ("light", "dark")
 CONTRAST = 4.5  # the least for text, by WCAG 2
+MOST_TABS = 1_000
 
 _MEASURES = Path(__file__).with_suffix(".js")
 # Two screenshots that differ only in the text tell its colour and what is behind it, whatever
@@ -105,8 +106,10 @@ def too_pale(page: Any) -> list[str]:
 
 def out_of_reach(page: Any) -> list[str]:
     """What a mouse can operate but Tab does not reach, and what does not show that it has focus."""
-    for _ in range(page.evaluate("measures.watchFocus()")):
+    for _ in range(MOST_TABS):
         page.keyboard.press("Tab")
+        if not page.evaluate("measures.noteFocus()"):
+            break
     return list(page.evaluate("measures.outOfReach()"))
 
 

@@ -87,12 +87,8 @@ def explain(
 
 def _could_be(least: int, most: int) -> str:
     """How many increments were possible, for the end of a sentence."""
-    if least == most:
-        return f"; the increments until then add up to exactly {least:,}"
-    return (
-        f"; the increments until then add up to between {least:,} and {most:,} ({most - least:,} "
-        "of that still open or unanswered)"
-    )
+    more = f"up to {most - least:,} more may have been" if most > least else "nothing else"
+    return f"; by then {least:,} had certainly been added, and {more}"
 
 
 def _once_told(

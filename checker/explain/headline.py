@@ -172,12 +172,13 @@ def _of_register(
     before = (t for t in story.core if t.f in (*READS, *wording.WRITES) and t.ret < wrong.call)
     others = [t for t in before if not same(_left(t), seen)]
     write = _overwriter(model, tasks, seen, wrong)
-    newer = story.newer or write or max(others, key=_age, default=None)
+    newer = story.newer or max(others, key=_age, default=write)  # the one that is drawn
     if newer is None:
         return None
     new = wording.value(_left(newer))
     if write and (reads := _reads_without(history, tasks, write, seen)):
-        return f"lost write: {new} was acknowledged, but all {reads} later reads returned {value}"
+        lost = wording.value(write.written)
+        return f"lost write: {lost} was acknowledged, but all {reads} later reads returned {value}"
     kind = "stale read: " if wrong.f in READS else ""
     return f"{kind}{did} after {new} had been {'read' if newer.f in READS else 'written'}"
 

@@ -91,11 +91,12 @@ def keys(first: Any, count: int) -> str:
     """Which keys are wrong, for the end of a headline; nothing where there is only one object.
 
     >>> keys("a", 1), keys(7, 3), keys(None, 1)
-    (' (key "a")', ' (key 7 and 2 more)', '')
+    (' (key "a")', ' (key 7 and 2 other keys)', '')
     """
     if first is None or first is UNSET:
         return ""
-    return f" (key {value(first)}{f' and {count - 1:,} more' if count > 1 else ''})"
+    others = f" and {count - 1:,} other key{'s' * (count > 2)}" if count > 1 else ""
+    return f" (key {value(first)}{others})"
 
 
 def say(call: Call, timed: bool = True) -> Phrase:

@@ -61,21 +61,18 @@ class Lost:
         lost, strange, twice = _Elements(), _Elements(), _Elements()
         missing: dict[str, _Elements] = {}
         acknowledged = recovered = 0
-        first: tuple[Nanos, Call, list[Call]] | None = None
         for key in keys:
             if not key.seen:
                 return Result(UNKNOWN, f"set {key.name} was not read after all adds were over")
             somewhere = set().union(*(seen for _, seen in key.seen.values()))
             for element, added in key.acknowledged.items():
                 lacking = [node for node, (_, seen) in key.seen.items() if element not in seen]
-                time = ends(added)
-                if lacking and (first is None or time < first[0]):
-                    first = time, added, [key.seen[node][0] for node in lacking]
+                calls = [added, *(key.seen[node][0] for node in lacking)]
                 if len(lacking) == len(key.seen):
-                    lost.add(key.name, element, time)
+                    lost.add(key.name, element, calls)
                     continue
                 for node in lacking:
-                    missing.setdefault(node or "a node", _Elements()).add(key.name, element, time)
+                    missing.setdefault(node or "a node", _Elements()).add(key.name, element, calls)
             for element in sorted((somewhere - key.asked) | (somewhere & key.refused), key=repr):
                 strange.add(key.name, element)
             for element in key.twice:
@@ -105,7 +102,8 @@ class Lost:
             said = counts[0][0].replace(" are lost", " lost").replace(" are missing", " missing")
             if counts[0][1] is strange:
                 said = f"the set holds {strange}, which nobody had added successfully"
-            drawn = _drawn(history, *first, counts[0][0], said) if first else ()
+            first = counts[0][1].first
+            drawn = _drawn(history, first[0], first[1:], counts[0][0], said) if first else ()
             if twice and not drawn:
                 drawn = _drawn_twice(history, keys)
             return Result(INVALID, cause, data, drawn, said)
@@ -115,15 +113,13 @@ class Lost:
 
 
 def _drawn(
-    history: History, at: Nanos, added: Call, reads: Sequence[Call], what: str, headline: str
+    history: History, added: Call, reads: Sequence[Call], what: str, headline: str
 ) -> tuple[Anomaly, ...]:
     """The picture of the first element that was acknowledged, and is in none of these last
     reads."""
-    assert added.completion is not None
-    node, element = added.completion.node, wording.value(added.invoke.value)
-    through = "" if node is UNSET else f" through {node}"
-    said = f"{what}: {element} was the first, acknowledged{through} at {show(at)}"
-    edges = [edge(added, read, "rt", f"is without {element}") for read in reads]
+    element = wording.value(added.invoke.value)
+    said = f"{what}: {element} was the first"
+    edges = [edge(added, read, "rt", f"{element} is missing") for read in reads]
     drawn = anomaly(history, reads[0], [added, *reads[1:]], edges, said, lost=added)
     return (replace(drawn, name=f"{element} is missing", headline=headline),)
 
@@ -141,13 +137,18 @@ def _drawn_twice(history: History, keys: Sequence[Key]) -> tuple[Anomaly, ...]:
 
 
 class _Elements:
-    """Elements of sets: how many, which were the first, and since when."""
+    """Elements of sets: how many, which were the first, and since when. `first` is the add that was
+    acknowledged first, and the reads without its element."""
 
     def __init__(self) -> None:
         self._elements: list[tuple[Nanos, str, str]] = []
+        self.first: Sequence[Call] = ()
 
-    def add(self, key: str, element: Any, time: Nanos = -1) -> None:
-        """Count an element, with the time at which it was acknowledged (-1: it was not)."""
+    def add(self, key: str, element: Any, calls: Sequence[Call] = ()) -> None:
+        """Count an element; of a missing one, `calls` are its add and the reads without it."""
+        time = ends(calls[0]) if calls else -1
+        if calls and (not self.first or time < ends(self.first[0])):
+            self.first = calls
         self._elements.append((time, key, wording.value(element)))
 
     def __len__(self) -> int:

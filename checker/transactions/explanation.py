@@ -204,8 +204,7 @@ class Explanation:
         calls = sorted(map(self._call, ids), key=lambda call: (ends(call), call.invoke.index))
         drawn = anomaly(self._history, calls[-1], calls[:-1], edges, sentence)
         plain = called.removesuffix("-realtime").removesuffix("-process")
-        said = HEADLINES[meaning or plain]
-        return replace(drawn, kind=called, headline=f"{said} (not {broken.name})")
+        return replace(drawn, kind=called, headline=HEADLINES[meaning or plain])
 
     def _clause(self, step: Step) -> str:
         a, b, key = self._name(step.source), self._name(step.target), self._key(step.key)

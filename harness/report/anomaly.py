@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 WIDTH, HEIGHT = 1008.0, 504.0  # points: 1400 x 700 pixels
 _MARGIN = 22.0
-_LABELS = 104.0  # of the lanes
+_LABELS = 116.0  # of the lanes
 _BAR, _ROW, _TAG, _MARK = 17.0, 12.5, 15.0, 12.0
 _BELOW = 88.0  # of the lanes: the axis, what the colours mean, and notes
 _MAX_STRIPS = 8
@@ -216,7 +216,7 @@ class _Picture:
             ha="center",
             va="center",
             weight="bold" if is_core else "normal",
-            color=INK if is_core else SOFT,
+            color="black" if bar.row < 0 else INK if is_core else SOFT,
             zorder=6,
         )
         if bar.row > 0:
@@ -330,7 +330,8 @@ def _with_start(band: FaultInterval, start: Nanos) -> FaultInterval:
     """The band, saying when it began where that cannot be seen."""
     if band.start >= start:
         return band
-    return replace(band, label=f"{band.label}, since {at_time(band.start)}")
+    since = at_time(band.start) if band.start else "the start"
+    return replace(band, label=f"{band.label}, since {since}")
 
 
 def window(

@@ -9,14 +9,14 @@ from pathlib import Path
 
 from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
 from weaklink.harness.fault_interval import FaultInterval
-from weaklink.harness.history import History
+from weaklink.harness.history import Call, History
 from weaklink.harness.message_log import FILE as MESSAGES
 from weaklink.harness.outcome import capital
 from weaklink.harness.report import anomaly as picture, explorer, spacetime
-from weaklink.harness.report.lanes import index_calls, observed
+from weaklink.harness.report.lanes import core_of, index_calls, observed
 from weaklink.harness.report.notes import Notes
 from weaklink.harness.report.page import Drawn, say_plainly
-from weaklink.harness.report.words import clean, file_name, show_value
+from weaklink.harness.report.words import clean, describe, file_name, show_value, who, within
 
 ANOMALIES = "anomalies"  # the folder
 DRAWN = (".svg", ".png", ".html")  # what a report writes
@@ -65,12 +65,17 @@ def draw(
             sent = folder / "messages.svg"
             tell = partial(spacetime.draw, sent, one, calls, faults)
             is_told = not pages and (folder / MESSAGES).exists() and notes.try_(sent.name, tell)
-            drawn = Drawn(title, drawn.sentence, ready, shown, sent if is_told else None)
+            core = tuple(_in_words(calls[i], history.timed) for i in core_of(one, calls))
+            drawn = Drawn(title, drawn.sentence, ready, shown, sent if is_told else None, core)
         pages.append(drawn)
     if len(stems) > 1:
         index = folder / ANOMALIES / "index.html"
         notes.try_(f"anomalies/{index.name}", partial(explorer.write_index, index, pages))
     return pages
+
+
+def _in_words(call: Call, timed: bool) -> str:
+    return f"{describe(call)} ({who(call)}{f', {within(call)}' if timed else ''})"
 
 
 def _clear(folder: Path) -> None:

@@ -151,7 +151,7 @@ def lanes(
 
 def _label(process: int, calls: Sequence[Call]) -> str:
     nodes = list(dict.fromkeys(node for call in calls if (node := node_of(call))))
-    several = ", ".join(nodes[:3]) + ("…" if len(nodes) > 3 else "")
+    several = ", ".join(nodes) if len(nodes) < 3 else f"{len(nodes)} nodes"
     return f"process {process}" + (f" → {several}" if nodes else "")
 
 

@@ -19,7 +19,7 @@ from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.fault_interval import OTHER_COLOUR, Event
 from weaklink.harness.history import History
 from weaklink.harness.message_log import FILE as MESSAGES
-from weaklink.harness.outcome import Judged
+from weaklink.harness.outcome import Judged, called, finding, headline
 from weaklink.harness.plan.model import Plan, hosts_in_words
 from weaklink.harness.report.lanes import observed, observed_counts
 from weaklink.harness.report.notes import INVARIANTS, cause_in, follows, is_stopped, planted
@@ -40,7 +40,7 @@ HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "conve
 _SAY = {
     ("linearizable", VALID): "linearizable",
     ("linearizable", INVALID): "not linearizable",
-    ("linearizable", UNKNOWN): "not known whether linearizable",
+    ("linearizable", UNKNOWN): "not known whether it is linearizable",
     ("zookeeper", VALID): "all that ZooKeeper promises",
     ("zookeeper", INVALID): "less than ZooKeeper promises",
     ("zookeeper", UNKNOWN): "not known whether all that ZooKeeper promises",
@@ -64,21 +64,17 @@ class Verdict(Struct, frozen=True):
             return "unsure"
         return "good" if self.verdict == self.expected else "bad"
 
-    @property
-    def met(self) -> str:
-        """ "yes", "no" or "not known"."""
-        return {"good": "yes", "bad": "no", "unsure": "not known"}[self.tone]
-
 
 class Drawn(Struct, frozen=True):
     """An anomaly on the page; `file` is its SVG, `page` its own page and `messages` the SVG of the
-    messages around it, if they could be drawn."""
+    messages around it, if they could be drawn. `core` are its operations in words."""
 
     title: str
     sentence: str
     file: Path | None
     page: Path | None = None
     messages: Path | None = None
+    core: tuple[str, ...] = ()
 
 
 def verdicts(judged: Mapping[str, Judged]) -> list[Verdict]:
@@ -107,26 +103,33 @@ def _plain(data: Mapping[str, Any]) -> Any:
 
 
 def say_plainly(checker: str, verdict: str) -> str:
-    """A verdict without what was expected: "not linearizable", "convergence: invalid"."""
-    return _SAY.get((checker, verdict), f"{checker}: {verdict}")
+    """A verdict without what was expected: "not linearizable", 'the check "lost" failed'."""
+    came = {VALID: "passed", INVALID: "failed"}.get(verdict, "gave no verdict")
+    if " " in checker:
+        came = {VALID: "holds", INVALID: "is broken"}.get(verdict, "could not be judged")
+    return _SAY.get((checker, verdict), f"{called(checker)} {came}")
 
 
 def say(row: Verdict) -> str:
     """One verdict in words: "not linearizable, as the plan expects"; where the check says which
     model held, that: "not linearizable, but all that ZooKeeper promises"."""
     if row.name == INVARIANTS and row.verdict == INVALID:
-        words = f"an invariant is broken: {row.cause}"
-        return f"{words} (as the plan expects)" if row.tone == "good" else words
-    words = row.data.get("statement") or say_plainly(row.name, row.verdict)
-    if row.tone == "unsure":
-        return f"{words} ({row.cause})" if row.cause else words
-    if row.tone == "bad":
-        return f"{words}, but the plan expects {row.expected}"
-    return f"{words}, as the plan expects" if row.expected != VALID else words
+        words = "an invariant is broken"
+    else:
+        words = row.data.get("statement") or say_plainly(row.name, row.verdict)
+    if row.expected == VALID or row.tone == "unsure":
+        return words
+    return f"{words}, {'as the plan expects' if row.tone == 'good' else 'but was expected to fail'}"
 
 
-def headline(rows: Sequence[Verdict]) -> tuple[str, str]:
-    """The outcome of the run in one line, and the tone of that line."""
+def heading(judged: Mapping[str, Judged]) -> str:
+    """What went wrong in one sentence, also where the plan expects it; "" where nothing did."""
+    found = (finding(name, one) for name, one in judged.items() if one.verdict == INVALID)
+    return headline(judged) or next((f"As expected: {words}" for words in found), "")
+
+
+def summary(rows: Sequence[Verdict]) -> tuple[str, str]:
+    """The verdicts of the run in one line, and the tone of that line."""
     if not rows:
         return "nothing was checked", "unsure"
     by_name = {row.name: row for row in rows}
@@ -139,7 +142,7 @@ def headline(rows: Sequence[Verdict]) -> tuple[str, str]:
     if stopped and rows[0] not in shown:
         shown = [rows[0], *shown]  # expected, and still what the run ended with
     parts = [f"{say(r)} until then" if stopped and r.verdict == VALID else say(r) for r in shown]
-    words = "; ".join(parts) or "all checks are valid"
+    words = "; ".join(parts) or "all checks passed"
     tones = {row.tone for row in rows}
     return words[:1].upper() + words[1:], "bad" if "bad" in tones else max(tones)
 
@@ -236,13 +239,15 @@ def write(
 
     rows, faults = verdicts(judged), events(history)
     waits = gaps(history)
-    summary, tone = headline(rows)
+    verdict, tone = summary(rows)
+    said = clean(heading(judged))
     page = environment().get_template("report.html.j2")
     text = page.render(
         style=Markup(style()),
         title=clean(plan.title or plan.name),
         description=plan.description.strip(),
-        headline=summary,
+        headline=said or verdict,
+        summary=verdict if said else "",
         tone=tone,
         warning=clean(warning),
         planted=[clean(line) for line in planted(plan, {row.name: row for row in rows})],
@@ -252,6 +257,7 @@ def write(
             {
                 "title": a.title,
                 "sentence": a.sentence,
+                "core": a.core,
                 "picture": _picture(folder, a.file, f"a{i}", a.sentence),
                 "page": quote(a.page.relative_to(folder).as_posix()) if a.page else "",
                 "messages": _picture(folder, a.messages, f"m{i}", "messages around the error"),
@@ -314,7 +320,7 @@ def _recovered(name: str, figures: Mapping[str, Any]) -> str:
         for f in sorted(fs, key=lambda f: -figures[f"{f}_median_ns"])[:MAX_GAPS]
     ]
     times = "once" if figures["times"] == 1 else f"{figures['times']} times"
-    return f"{name}, {times}: without an ok {', '.join(words)}"
+    return f"{name}, {times}: {', '.join(words)}"
 
 
 STATES = {"installed": "began", "healed": "undone", "skipped": "did not happen"}

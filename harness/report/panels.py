@@ -200,7 +200,7 @@ def _label(axes: Axes, text: str, spans: tuple[float, float, float, float], y: f
     brief = text.replace("epoch ", "").replace("leader ", "")  # "43: n2", or else "43"
     shorter = (text, brief, brief.partition(":")[0], fit(text, inside, 7.5) * (inside > 24))
     text = next((one for one in shorter if width(one, 7.5) <= inside), "")
-    axes.text(x0 + 3, y, text, size=7.5, va="center", color=INK)
+    axes.text(x0 + 3, y, text, size=7.5, va="center", color="black")
     return x1
 
 
@@ -235,7 +235,7 @@ def _span(
 def _box(x: float, y: float, w: float, h: float, colour: str, alpha: float = 1.0) -> Any:
     from matplotlib.patches import Rectangle
 
-    edge = FAINT if alpha == 1.0 else "none"
+    edge = "white" if alpha == 1.0 else "none"
     return Rectangle(
-        (x, y), w, h, facecolor=colour, edgecolor=edge, lw=0.5, alpha=alpha, zorder=0.5
+        (x, y), w, h, facecolor=colour, edgecolor=edge, lw=0.8, alpha=alpha, zorder=0.5
     )

@@ -2,7 +2,9 @@
 // First what is pure: plain values in, plain values out (it runs under node, for tests). Below it,
 // `start` draws and listens. Text only ever becomes text: nothing here parses HTML.
 
-const LEFT = 142, RIGHT = 10, AXIS = 18, STATES = 46, NAMES = 16, LETTER = 6.7;
+const WIDE = 142, NARROW = 76;  // room for the names of lanes, on a desk and on a phone
+let LEFT = WIDE;
+const RIGHT = 10, AXIS = 18, STATES = 46, NAMES = 16, LETTER = 6.7, BOLD = 7.6;
 
 // A scale in straight pieces: times to 0..1 and back.
 function scaleOf(times, places) {
@@ -45,15 +47,22 @@ function barsOf(ops, rows, x, width, full, endless) {
     const shown = x1 >= LEFT && x0 <= width - RIGHT;
     const bar = { x: x0, y: row.barY, width: x1 - x0, height: row.bar, shown, words: "", textX: 0, textY: 0 };
     if (!shown || row.bar < 12) return bar;
-    const a = Math.max(x0, LEFT), b = Math.min(x1, width - RIGHT), need = op.text.length * LETTER + 8;
+    const a = Math.max(x0, LEFT), b = Math.min(x1, width - RIGHT), need = op.text.length * (op.core === 2 ? BOLD : LETTER) + 8;
     if (need <= b - a && !(next[i] && x(next[i].start) < a + need)) {
       bar.words = op.text; bar.textX = a + 4; bar.textY = row.barY + row.bar - 5.5;
     } else if (op.core === 2) {
-      const start = Math.max(Math.min(a, width - RIGHT - need), last.get(op.lane) ?? LEFT);
-      if (start + need <= width + 2) { bar.words = op.text; bar.textX = start; bar.textY = row.barY - 5; bar.beside = true; last.set(op.lane, start + need); }
+      const words = cut(op.text, width - RIGHT - LEFT, BOLD), wide = words.length * BOLD;
+      const start = Math.max(Math.min(a, width - RIGHT - wide), last.get(op.lane) ?? LEFT);
+      if (start + wide <= width - RIGHT + 1) { bar.words = words; bar.textX = start; bar.textY = row.barY - 5; bar.beside = true; last.set(op.lane, start + wide + 6); }
     }
     return bar;
   });
+}
+
+// As much of a text as fits into so many pixels.
+function cut(text, pixels, letter) {
+  const room = Math.floor(pixels / letter);
+  return text.length <= room ? text : room > 2 ? text.slice(0, room - 1) + "…" : "";
 }
 
 // Round times for an axis: at most `most` of them.
@@ -172,12 +181,13 @@ function start(document, window) {
   });
 
   function place() {
+    LEFT = now.width < 600 ? NARROW : WIDE;
     const order = data.orders[now.order], plot = now.width - RIGHT;
     const top = AXIS + (data.shades.length ? NAMES : 0) + (order ? STATES : 0);
     const { rows, bottom } = rowsOf(data.lanes, now.full, top + 4);
     const height = bottom + 6;
     svg.setAttribute("width", now.width); svg.setAttribute("height", height);
-    clipBox.setAttribute("width", Math.max(plot - LEFT, 1)); clipBox.setAttribute("height", height);
+    clipBox.setAttribute("x", LEFT); clipBox.setAttribute("width", Math.max(plot - LEFT, 1)); clipBox.setAttribute("height", height);
     svg.classList.toggle("full", now.full);
     for (const group of [shades, axis, states, labels, path, links, line]) group.replaceChildren();
     drawShades(height); drawAxis(top, height); drawLabels(rows);
@@ -205,7 +215,7 @@ function start(document, window) {
       const x0 = Math.max(x(shade.start), LEFT), x1 = Math.min(x(shade.end), now.width - RIGHT);
       if (x1 <= LEFT || x0 >= now.width - RIGHT) continue;
       make("rect", { class: "shade", x: x0, y, width: Math.max(x1 - x0, 2), height: height - y, fill: shade.colour }, shades);
-      if (x0 > free) { make("text", { class: "shade-name", x: x0 + 3, y: y + 12 }, shades, shade.label); free = x0 + shade.label.length * 6.2; }
+      if (x0 > free) { make("text", { class: "shade-name", x: x0 + 3, y: y + 12 }, shades, cut(shade.label, now.width - RIGHT - x0 - 3, 6.2)); free = x0 + shade.label.length * 6.2; }
     }
   }
 
@@ -229,7 +239,7 @@ function start(document, window) {
       const row = rows[i];
       make("line", { class: "rule", x1: 0, x2: now.width, y1: row.y + row.height, y2: row.y + row.height, opacity: row.bar < 12 ? .35 : 1 }, labels);
       if (row.bar >= 12) {
-        const words = lane.label.length > 19 ? lane.label.slice(0, 18) + "…" : lane.label;
+        const words = cut(LEFT === WIDE ? lane.label : lane.label.replace(/^process (\d+) → (\S+$)?.*/, "p$1 $2"), LEFT, 7.1);
         make("text", { class: "lane" + (lane.core === 2 ? " core" : ""), x: 2, y: row.barY + row.bar - 6 }, labels, words);
       }
     });
@@ -237,28 +247,28 @@ function start(document, window) {
 
   function drawOrder(order, top, rows) {
     const { cells, stop } = cellsOf(order, data.ops), y = top - STATES + 3, right = now.width - RIGHT;
-    make("text", { class: "lane core", x: 2, y: y + 16 }, labels, `state, order ${now.order + 1}`);
-    const need = stop ? stop.why.length * 6.9 : 0, sx = stop ? x(stop.point) : 0;
+    make("text", { class: "lane core", x: 2, y: y + 16 }, labels, LEFT === WIDE ? `state, order ${now.order + 1}` : "state");
+    const why = stop ? cut(stop.why, right - 4, 7.6) : "", need = why.length * 7.6, sx = stop ? x(stop.point) : 0;
     const onRight = sx + need + 12 < right;
     for (const cell of cells) {
       const x0 = cell.from === null ? LEFT : Math.max(x(cell.from), LEFT);
       const x1 = cell.to === null || cell.to === undefined ? right : Math.min(x(cell.to), right);
       if (x1 <= x0) continue;
       make("rect", { class: "cell", x: x0, y, width: x1 - x0, height: STATES - 25, rx: 3 }, states);
-      const room = Math.floor((x1 - x0 - 8) / 7.4);
-      const words = cell.state.length <= room ? cell.state : room > 2 ? cell.state.slice(0, room - 1) + "…" : "";
+      const words = cut(cell.state, x1 - x0 - 8, 7.8);
       if (words) make("text", { class: "value", x: (x0 + x1) / 2, y: y + 15, "text-anchor": "middle" }, states, words);
     }
-    const middle = op => { const row = rows[op.lane]; return row.barY + row.bar + (row.height > 12 ? 1 : -row.bar / 2); };
+    const middle = op => { const row = rows[op.lane]; return row.barY + row.bar + (row.height > 12 ? 4 : -row.bar / 2); };
     const spots = order.steps.filter(s => byIndex.has(s.op)).map(s => [x(s.point), middle(byIndex.get(s.op))]);
     if (spots.length) make("polyline", { class: "order", points: spots.map(s => s.join()).join(" ") }, path);
     if (stop) {
       const sy = middle(stop.op);
       const from = spots.length ? spots[spots.length - 1] : [sx, y + STATES - 25];
       make("polyline", { class: "order stop", points: `${from.join()} ${sx},${sy}` }, path);
-      make("text", { class: "cross", x: sx, y: sy + 7 }, line, "✗");
-      make("line", { class: "order stop", x1: sx, x2: sx, y1: y - 2, y2: y + STATES - 12 }, states);
-      if (sx > LEFT && sx < right) make("text", { class: "value bad", x: onRight ? sx + 6 : sx - 6, y: y + STATES - 12, "text-anchor": onRight ? "start" : "end" }, states, stop.why);
+      const cross = make("g", { class: "cross", transform: `translate(${sx} ${sy})` }, line);
+      make("circle", { r: 8 }, cross); make("path", { d: "M-3.5,-3.5 l7,7 m0,-7 l-7,7" }, cross);
+      make("line", { class: "order stop", x1: sx, x2: sx, y1: y - 2, y2: y + STATES - 23 }, states);
+      if (sx > LEFT && sx < right) make("text", { class: "value bad", x: onRight ? sx : Math.max(sx, need), y: y + STATES - 12, "text-anchor": onRight ? "start" : "end" }, labels, why);
     }
     order.steps.forEach((s, i) => {
       if (!byIndex.has(s.op)) return;
@@ -286,7 +296,7 @@ function start(document, window) {
     const { start: a, end: b } = data.whole, wide = now.width - LEFT - RIGHT, bins = data.whole.ok.length;
     const sx = t => LEFT + (t - a) / (b - a) * wide, most = Math.max(1, ...data.whole.ok.map((n, i) => n + data.whole.info[i] + data.whole.fail[i]));
     strip.setAttribute("width", now.width); strip.replaceChildren();
-    make("text", { class: "lane", x: 2, y: 26 }, strip, "whole history");
+    make("text", { class: "lane", x: 2, y: 26 }, strip, LEFT === WIDE ? "whole history" : "all");
     for (const shade of data.shades) make("rect", { class: "shade", x: sx(shade.start), y: 0, width: Math.max(sx(shade.end) - sx(shade.start), 1), height: 40, fill: shade.colour }, strip);
     for (let i = 0; i < bins; i++) {
       let y = 40;
@@ -353,7 +363,7 @@ function start(document, window) {
     now.pinned = op ? op.index : null;
     $("empty").hidden = !!op;
     if (op) { tell(op, $("facts"), true); bring(op); } else { $("facts").replaceChildren(); show(); }
-    $("detail").firstElementChild.textContent = op ? "Pinned (Esc lets go)" : "An operation";
+    $("detail").firstElementChild.textContent = op ? "Pinned (Esc to unpin)" : "An operation";
     for (const row of document.querySelectorAll("tr[data-op]")) row.classList.toggle("now", !!op && Number(row.dataset.op) === op.index && !!row.closest("article.shown"));
   }
   function hover(op, px, py) {
@@ -422,6 +432,7 @@ function start(document, window) {
     const op = byIndex.get(Number(one.dataset.op));
     if (!op) continue;
     one.addEventListener("click", () => { if (one.dataset.step) now.step = Number(one.dataset.step); pin(op); });
+    if (one.matches("tr")) one.addEventListener("keydown", event => { if (event.key === "Enter") one.click(); });
     one.addEventListener("mousemove", event => hover(op, event.clientX, event.clientY));
     one.addEventListener("mouseleave", () => hover(null));
   }
