@@ -278,7 +278,7 @@ def _tell_mismatch(history: History, violation: Violation) -> str:
         return f"{phrases[0].whole}, with {what}, which nobody had appended{like}"
     if violation.tasks[0].f != "read" and violation.tasks[0].result < 1:
         return f"{phrases[0].whole}, which is less than was added"
-    return f"{phrases[0].whole}, more than all increments that there may have been come to"
+    return f"{phrases[0].whole}, which is more than all increments add up to"
 
 
 def _parting(a: Any, b: Any) -> str:

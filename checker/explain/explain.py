@@ -77,7 +77,8 @@ def explain(
     tasks = list(tasks)
     story = with_older_read(history, model, tasks, story, last)
     wrong = story.blamed or last
-    if counted := increments(model, tasks, wrong):
+    counted = increments(model, tasks, wrong)
+    if counted and (wrong.f == "read" or (wrong.result or 0) > counted[1]):
         story = replace(story, sentence=story.sentence + _could_be(*counted))
     anomaly = anomaly_of(history, key, tasks, last, story, faults, verified)
     said = headline(history, model, tasks, story, wrong)

@@ -123,8 +123,8 @@ def _began_alone(one: Round, member: Member, absent: Sequence[int], size: int) -
 def _began_before(one: Round, member: Member, late: Call) -> Violation:
     began, at = zxid(member.began), zxid(came(late))
     text = (
-        f"process {member.process} began round {one.number} at {began}, though process "
-        f"{late.invoke.process} entered it only at {at}"
+        f"process {member.process} began round {one.number} at zxid {began}, though process "
+        f"{late.invoke.process} entered it only at zxid {at}"
     )
     forces = (
         edge(member.enter, late, "zxid", f"{began}, then {at}"),
@@ -145,8 +145,9 @@ def _left_early(one: Round) -> Iterator[Violation]:
         last, what = _last(other)
         left, at = zxid(member.left), zxid(other.over)
         text = (
-            f"process {member.process} left round {one.number} at {left}, though process "
-            f"{other.process}, which had entered at zxid {zxid(other.came)}, {what} only at {at}"
+            f"process {member.process} left round {one.number} at zxid {left}, though process "
+            f"{other.process}, which had entered at zxid {zxid(other.came)}, {what} only at zxid "
+            f"{at}"
         )
         forces = (
             edge(other.enter, last, "rt", f"in it from zxid {zxid(other.came)} on"),
@@ -174,8 +175,8 @@ def _while_in(one: Round, member: Member, other: Member) -> Violation:
     last, what = _last(other)
     began, at = zxid(member.began), zxid(other.over)
     text = (
-        f"process {member.process} began round {one.number} at {began}, while process "
-        f"{other.process} was still in round {other.round}: it {what} only at {at}"
+        f"process {member.process} began round {one.number} at zxid {began}, while process "
+        f"{other.process} was still in round {other.round}: it {what} only at zxid {at}"
     )
     forces = (
         edge(other.enter, last, "rt", f"in it from zxid {zxid(other.came)} on"),

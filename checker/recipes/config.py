@@ -250,8 +250,8 @@ def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]
 def _too_early(read: Call, write: Call) -> Violation:
     at, there = zxid(_position(read)), zxid(_position(write))
     text = (
-        f"{who(read)} read configuration {_config(read)} of key {read.invoke.key} at {at}, though "
-        f"{who(write)} made {_config(write)} ready only at {there}"
+        f"{who(read)} read configuration {_config(read)} of key {read.invoke.key} at zxid {at}, "
+        f"though {who(write)} made {_config(write)} ready only at zxid {there}"
     )
     forces = (
         edge(write, read, "wr", str(_config(read))),

@@ -117,8 +117,10 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
         at, after = zxid(position(a)), zxid(position(b))
         value = _value(a)
         text = (
-            f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at {at} and at "
-            f"{after}: the second was made of what had been there before the first, which is lost"
+            f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at zxid {at} and "
+            f"at zxid {after}: the second was made of what had been there before the first, which "
+            "is "
+            "lost"
         )
         forces = (
             edge(a, b, "ww", f"{at}, then {after}"),
@@ -154,8 +156,8 @@ def _is_duplicate(call: Call, other: Call) -> bool:
 def _unfit(call: Call, before: Call) -> Violation:
     at, there = zxid(position(call)), zxid(position(before))
     text = (
-        f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key} at {at}, though "
-        f"{who(before)} had {_verb(before)} {_value(before)} at {there}"
+        f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key} at zxid {at}, "
+        f"though {who(before)} had {_verb(before)} {_value(before)} at zxid {there}"
     )
     is_read = call.invoke.f == "read"
     forces = (

@@ -95,9 +95,9 @@ def _out_of_turn(new: Section, old: Section) -> Violation:
     a, b = zxid(new.token), zxid(old.token)
     at, after = zxid(new.held_at), zxid(old.held_at)
     text = (
-        f"process {old.acquire.invoke.process} with token {b} was the first in line at {after}, "
-        f"and so in line all along, though process {new.acquire.invoke.process} with the newer "
-        f"token {a} had led since {at}"
+        f"process {old.acquire.invoke.process} with token {b} was the first in line at zxid "
+        f"{after}, and so in line all along, though process {new.acquire.invoke.process} with the "
+        f"newer token {a} had led since zxid {at}"
     )
     forces = (
         edge(new.acquire, old.acquire, "zxid", f"{at}, then {after}"),

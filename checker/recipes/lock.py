@@ -661,11 +661,11 @@ def _overtaken(speech: Speech, old: Section, late: Call, new: Section, before: C
     a, b = zxid(old.token), zxid(new.token)
     at, after = zxid(position(late)), zxid(position(before))
     if before is new.acquire:
-        did = f"{who(before)} had {speech.had} with token {b} since {after}"
+        did = f"{who(before)} had {speech.had} with token {b} since zxid {after}"
     else:
-        did = f"{wording.say(before)} with the newer token {b} had been at {after}"
+        did = f"{wording.say(before)} with the newer token {b} had been at zxid {after}"
     text = (
-        f"{wording.say(late)} with token {a} was accepted at {at}, though {did}: "
+        f"{wording.say(late)} with token {a} was accepted at zxid {at}, though {did}: "
         f"process {late.invoke.process} {speech.lost}"
     )
     forces = [edge(old.acquire, late, "rt", f"token {a}")]

@@ -148,15 +148,15 @@ def _notes(finding: Finding, log: Log | None) -> tuple[str, ...]:
 
 
 def _entry(log: Log, position: int) -> str:
-    """A line of the log in words: "log 1:35: setData /a 5, of session 0x100000002"."""
+    """A line of the log in words: "log at zxid 1:35: setData /a 5"."""
     entry = log.at(position)
     if entry is None:
         there = log.by_index.get(position & INDEX)
         if there is None:
-            return f"log {zxid(position)}: not held by any node"
+            return f"log at zxid {zxid(position)}: not held by any node"
         there_at = zxid(there.position)
-        return f"log {zxid(position)}: not there; the log has {in_words(there)} at {there_at}"
-    return f"log {zxid(position)}: {in_words(entry)}"
+        return f"log at zxid {zxid(position)}: not there; the log has {in_words(there)} at zxid {there_at}"
+    return f"log at zxid {zxid(position)}: {in_words(entry)}"
 
 
 def in_words(entry: Entry) -> str:

@@ -178,7 +178,7 @@ def _refused(
         done = done if done is not None and done.error is None else None
     if done is not None and r.code in NEVER_DONE and r.f not in ("write", "cas"):
         at = zxid(done.position)
-        words = f"{who(r)} was refused ({r.code}), but the log says it was done, at {at}"
+        words = f"{who(r)} was refused ({r.code}), but the log says it was done, at zxid {at}"
         place = (done.position,)
         findings.append(Finding("Z3", "refused write done", words, r, r.done, (r,), zxids=place))
 

@@ -30,7 +30,7 @@ from weaklink.harness.outcome import Judged, judge
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.report import anomaly as picture
 from weaklink.harness.report.lanes import index_calls
-from weaklink.harness.report.page import headline, verdicts
+from weaklink.harness.report.page import summary, verdicts
 
 pytestmark = pytest.mark.xdist_group("drawn")  # the run is drawn once
 
@@ -251,18 +251,18 @@ def test_picture_that_cannot_be_drawn_is_a_note(tmp_path: Path) -> None:
     ("verdict", "expected", "words"),
     [
         (INVALID, INVALID, "Not linearizable, as the plan expects"),
-        (INVALID, VALID, "Not linearizable, but the plan expects valid"),
-        (VALID, INVALID, "Linearizable, but the plan expects invalid"),
-        (UNKNOWN, VALID, "Not known whether linearizable (too little observed)"),
+        (INVALID, VALID, "Not linearizable"),
+        (VALID, INVALID, "Linearizable, but was expected to fail"),
+        (UNKNOWN, VALID, "Not known whether it is linearizable"),
         (VALID, VALID, "Linearizable"),
     ],
 )
-def test_headline_says_the_verdict_beside_the_expectation(
+def test_summary_says_the_verdict_beside_the_expectation(
     verdict: str, expected: str, words: str
 ) -> None:
     judged = Judged(verdict, expected, "too little observed")
     rows = verdicts({"stats": Judged(VALID, VALID), "linearizable": judged})
-    assert headline(rows)[0] == words
+    assert summary(rows)[0] == words
 
 
 def test_page_says_in_words_how_long_each_fault_was_felt(tmp_path: Path) -> None:
@@ -278,6 +278,6 @@ def test_page_says_in_words_how_long_each_fault_was_felt(tmp_path: Path) -> None
     judged = {"availability": judge("", Availability().check(history, Unlimited()), {})}
     assert draw(tmp_path, history, judged=judged) == []
     words = Page((tmp_path / "report.html").read_text()).words
-    assert "kill tail, once: without an ok write 712 ms (longest 712 ms)" in words
-    assert "write 712 ms" in words[words.index("longest without an ok") :]
+    assert "kill tail, once: write 712 ms (longest 712 ms)" in words
+    assert "write 712 ms" in words[words.index("longest outage") :]
     assert "none for 712 ms" in (tmp_path / "latency.svg").read_text()

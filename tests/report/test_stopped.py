@@ -8,9 +8,9 @@ import msgspec
 
 from weaklink.harness.commands.words import reasons, verdicts
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.nights import kept
 from weaklink.harness.outcome import EXIT_WRONG, Judged
-from weaklink.harness.report.catalogue import find
-from weaklink.harness.report.page import headline, verdicts as rows
+from weaklink.harness.report.page import heading, summary, verdicts as rows
 
 BROKEN = "n2 is broken; the run was stopped there, at 6.278 s"
 NOT_HEALED = "packet was never healed"
@@ -32,8 +32,9 @@ def test_terminal_begins_with_it_and_says_the_rest_until_then() -> None:
 
 def test_page_begins_with_it_and_takes_what_was_still_to_come_for_no_fault_of_its_own() -> None:
     table = rows(RESULTS)
-    said, tone = headline(table)
-    assert said == f"An invariant is broken: {BROKEN}; linearizable until then"
+    said, tone = summary(table)
+    assert heading(RESULTS) == f"An invariant is broken: {BROKEN.partition(';')[0]}"
+    assert said == "An invariant is broken; linearizable until then"
     assert tone == "bad"
     assert [row.name for row in table] == ["invariants", "linearizable", "faults"]
     assert table[2].cause == f"the run was stopped early: {NOT_HEALED}"
@@ -41,7 +42,9 @@ def test_page_begins_with_it_and_takes_what_was_still_to_come_for_no_fault_of_it
 
 def test_page_says_it_too_where_the_plan_expects_it() -> None:
     expected = {**RESULTS, "invariants": Judged(INVALID, INVALID, BROKEN)}
-    assert headline(rows(expected))[0].startswith(f"An invariant is broken: {BROKEN} (as the plan")
+    assert summary(rows(expected))[0].startswith("An invariant is broken, as the plan expects")
+    alone = {"invariants": expected["invariants"]}
+    assert heading(alone).startswith("As expected: an invariant is broken: ")
 
 
 def test_list_of_runs_has_it_for_the_reason(tmp_path: Path) -> None:
@@ -49,15 +52,15 @@ def test_list_of_runs_has_it_for_the_reason(tmp_path: Path) -> None:
     folder.mkdir(parents=True)
     said = {"plan": "a-plan", "exit": 1, "results": msgspec.to_builtins(RESULTS)}
     (folder / "results.json").write_bytes(msgspec.json.encode(said))
-    (run,) = find(tmp_path)
-    assert run.cause == BROKEN
+    (run,) = kept(tmp_path)
+    assert BROKEN.partition(";")[0] in run.headline
 
 
 def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped() -> None:
     whole = {**RESULTS, "invariants": Judged(VALID, VALID)}
     assert verdicts("craq", whole, 2) == "craq: linearizable, as expected; faults unknown"
     assert reasons(whole) == [f"faults: {NOT_HEALED}"]
-    assert f"faults: unknown ({NOT_HEALED})" in headline(rows(whole))[0]
+    assert heading(whole) == f'No verdict from the check "faults": {NOT_HEALED}'
 
 
 def test_terminal_quotes_a_promise_that_is_broken() -> None:

@@ -67,14 +67,16 @@ def test_write_of_an_older_leader_that_is_refused_is_valid():
 def test_leader_that_leads_before_another_resigns_is_invalid():
     result = judge(FIRST[0], FIRST[1], resign(4, 5, 0, 12), *SECOND)
     assert result.data["broken"] == {LEADER.two: 1}
-    assert "process 1 led at 1.8, though process 0, which led from 1.5 on" in str(result.cause)
+    assert "process 1 led at zxid 1:8, though process 0, which led from zxid 1:5 on" in str(
+        result.cause
+    )
 
 
 def test_leader_whose_znode_is_older_than_an_earlier_leaders_is_invalid():
     older = [lead(0, 9, 0, 5, held=11), write(10, 12, 0, 1, 12)]
     result = judge(*older, lead(1, 2, 1, 7, held=8))
     assert result.data["broken"] == {FELL: 1}
-    assert "process 0 with token 1.5 was the first in line at 1.11" in str(result.cause)
+    assert "process 0 with token 1:5 was the first in line at zxid 1:11" in str(result.cause)
 
 
 def test_two_that_were_first_in_the_same_state_are_invalid():

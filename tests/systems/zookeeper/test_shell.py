@@ -103,7 +103,7 @@ def answer(f: str, value: Any, result: Any) -> str:
 
 
 def test_answers_are_words() -> None:
-    assert answer("getData", "/a", ["x y", STAT]) == "x y   (version 1, written at zxid 1.7)"
+    assert answer("getData", "/a", ["x y", STAT]) == "x y   (version 1, written at zxid 1:7)"
     assert answer("getData", "/a", [None, STAT]).startswith("(no data)   ")
     assert answer("getData", "/a", ["", STAT]).startswith("''   ")
     assert answer("getChildren", "/", [["a", "b"], STAT]) == "a b"
@@ -167,7 +167,7 @@ def test_session_that_only_its_client_has_left_is_not_called_closed() -> None:
 
 def test_event_says_what_changed_and_who_told() -> None:
     line = seen("watch", ["changed", "/a"], session="0x1", node="n3", position=1 << 32 | 9)
-    assert SHELL.event(line) == "watch: the data of /a was changed (zxid 1.9, told by n3)"
+    assert SHELL.event(line) == "watch: the data of /a was changed (zxid 1:9, told by n3)"
     moved = seen("session", "moved", session="0x1", node="n2", position=1)
     assert SHELL.event(moved) == "session 0x1 moved to n2"
 
