@@ -40,12 +40,13 @@ def with_older_read(
     writers = _writers(tasks, new, last)
     if not writers or _overwriter(model, tasks, new, last):
         return story
-    shown = [t for t in story.core if t.must and t.f in (*READS, *wording.WRITES) and t != last]
-    for read in (t for t in shown if t.f in READS and not same(t.result, new)):
+    newest = max(writers, key=_age)
+    seers = [t for t in story.core if t.f in READS and t.must and t != last]
+    for read in (t for t in seers if not same(t.result, new)):
         older = _writers(tasks, read.result, read)
-        proofs = [t for t in shown if t.ret < read.call and same(_left(t), new)]
-        if proofs and older and max(map(_age, older)) < max(map(_age, writers)):
-            return _told_of(history, story, read, max(proofs, key=_age), last)
+        proofs = [t for t in (newest, *seers) if t.ret < read.call and same(_left(t), new)]
+        if proofs and older and max(map(_age, older)) < _age(newest):
+            return _told_of(history, story, read, proofs[0], last)
     return story
 
 
@@ -62,7 +63,8 @@ def _told_of(
         real_time(proof.at, read.at),
         Edge(read.at, proof.at, "rw", "saw an older value than this"),
     )
-    return replace(story, sentence=sentence, edges=edges, blamed=read, newer=proof)
+    core = story.core if proof in story.core else (proof, *story.core)
+    return replace(story, core=core, sentence=sentence, edges=edges, blamed=read, newer=proof)
 
 
 def _age(write: Task) -> int:

@@ -155,7 +155,8 @@ def _entry(log: Log, position: int) -> str:
         if there is None:
             return f"log at zxid {zxid(position)}: not held by any node"
         there_at = zxid(there.position)
-        return f"log at zxid {zxid(position)}: not there; the log has {in_words(there)} at zxid {there_at}"
+        has = f"the log has {in_words(there)} at zxid {there_at}"
+        return f"log at zxid {zxid(position)}: not there; {has}"
     return f"log at zxid {zxid(position)}: {in_words(entry)}"
 
 

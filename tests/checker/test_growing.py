@@ -96,8 +96,8 @@ def test_answers_that_repeat_what_was_added_are_no_numbers() -> None:
 
 def test_a_number_that_is_too_high_is_told() -> None:
     assert said(lost(0, 0, "increment", 1), ok(1, 2, 1, "read", 2)) == (
-        "read by process 1 returned 2 at 2 ms, more than all increments that there may have been "
-        "come to"
+        "read by process 1 returned 2 at 2 ms, which is more than all increments add up to; "
+        "by then 0 had certainly been added, and up to 1 more may have been"
     )
 
 

@@ -103,5 +103,5 @@ def test_headline_counts_in_the_users_own_nouns() -> None:
     orders = [*order(0, 1, 1, ok), *order(1, 2, 1, ok), *order(2, 3, 1, info)]
     breaks = ', which breaks "each order is there"'
     lost, twice = (judged(LATE, *orders, answer(9, found)) for found in ([2], [1, 2, 2]))
-    assert lost.headline == f"1 of 2 acknowledged orders lost{breaks}"
-    assert twice.headline == f"1 of 3 orders duplicated{breaks}"
+    assert lost.anomalies[0].headline == f"1 of 2 acknowledged orders lost{breaks}"
+    assert twice.anomalies[0].headline == f"1 of 3 orders duplicated{breaks}"

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.harness.clock import MS
-from weaklink.harness.fault_interval import fault_words
-from weaklink.harness.op import NEMESIS, Op
+from weaklink.harness.fault_interval import fault_words, reigns
+from weaklink.harness.history import History
+from weaklink.harness.op import NEMESIS, Op, seen
 from weaklink.harness.report.panels import bands, events, merged_bands, rows
 
 
@@ -95,3 +98,23 @@ def test_an_operation_is_explained_by_the_fault_that_hit_its_node(builder: Any) 
     found = bands(builder.history())
     assert fault_words(found, 30 * MS, 41 * MS) == "; 20 ms after partition n1"
     assert fault_words(found, 30 * MS, 41 * MS, node="n2") == "; 30 ms after partition n2"
+
+
+def test_leaders_that_tell_no_epoch_have_bands_that_end(builder: Any) -> None:
+    builder.fault("kill", 49 * MS, report("kill", "installed", targets=["n2"]))
+    builder.fault("start", 79 * MS, report("kill", "healed", targets=["n2"]))
+    builder.op(0, "read", None, 90 * MS, 100 * MS)
+    roles = [
+        (0, "n1", "leader"),
+        (20, "n2", "leader"),
+        (30, "n1", "follower"),
+        (60, "n3", "leader"),
+    ]
+    lines = [replace(seen("role", [r, 0], node=n), time=at * MS) for at, n, r in roles]
+    history = History(sorted([*builder.history().ops, *lines], key=lambda op: op.time))
+    assert [(b.label, b.start // MS, b.end // MS) for b in reigns(history)] == [
+        ("leader n1", 0, 20),
+        ("leaders n1 and n2", 20, 30),
+        ("leader n2", 30, 50),
+        ("leader n3", 60, 100),
+    ]

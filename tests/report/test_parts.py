@@ -188,3 +188,31 @@ def test_real_time_is_drawn_once_where_it_forces_an_order(tmp_path: Path, stale:
     words = said(tmp_path / "a.svg")
     assert "so it was" not in words
     assert "write 4 returned before write" in words
+
+
+def test_reads_without_an_answer_do_not_crowd_the_picture(builder: Any) -> None:
+    core = [builder.op(0, "write", 1, 0, MS), builder.op(1, "read", None, 8 * MS, 9 * MS)]
+    builder.op(2, "write", 2, 2 * MS, 3 * MS, INFO)
+    for process, how in enumerate((INFO, FAIL), 3):
+        builder.op(process, "read", None, 2 * MS, 3 * MS, how)
+    history = builder.history()
+    anomaly, calls = builder.anomaly(history, core, core[1], [], ""), index_calls(history)
+    drawn = choose(anomaly, calls, window(anomaly, calls))
+    assert [call.invoke.process for call in drawn] == [0, 2, 1]
+
+
+def test_no_arrow_runs_behind_a_box(builder: Any) -> None:
+    add = builder.op(0, "add", 353, 0, MS)
+    reads = [
+        builder.op(i, "elements", None, 2 * MS, 3 * MS, result=list(range(100, 140)))
+        for i in range(1, graph.MAX_NODES)
+    ]
+    history, area = builder.history(), (634.0, 150.0, 986.0, 430.0)
+    for count in range(2, len(reads) + 1):
+        edges = [(add, read, "rt", "353 is missing") for read in reads[:count]]
+        anomaly = builder.anomaly(history, [add, *reads[:count]], reads[0], edges, "")
+        places = graph.layout(anomaly.core, anomaly.edges, index_calls(history), 0, area)
+        curves = graph._curves(anomaly.edges, places, area)
+        for edge, curve in zip(anomaly.edges, curves, strict=True):
+            others = [box for at, box in places.items() if at not in (edge.source, edge.target)]
+            assert not any(box.covers(p) for box in others for p in graph._fine(curve, 20))

@@ -93,7 +93,8 @@ def test_lost_update_is_told_with_both_increments_and_drawn() -> None:
     history = merged(ONE, made(0.5, 3, 1, 1, 8))
     result = Count().check(history, Unlimited())
     assert result.cause == (
-        "lost update: process 0 and process 1 both made 1 of counter 1, at zxid 1:5 and at zxid 1:8: the "
+        "lost update: process 0 and process 1 both made 1 of counter 1, at zxid 1:5 and at "
+        "zxid 1:8: the "
         "second was made of what had been there before the first, which is lost"
     )
     [drawn] = result.anomalies

@@ -107,7 +107,8 @@ def test_item_taken_twice_is_told_with_both_takes_and_drawn() -> None:
     history = merged(A, TOOK_A, take(4.5, 7, 1, 0, 9), END)
     result = Queue().check(history, Unlimited())
     assert result.cause == (
-        "taken twice: process 0 and process 1 both took item 0 of queue 1, at zxid 1:7 and at zxid 1:9"
+        "taken twice: process 0 and process 1 both took item 0 of queue 1, at zxid 1:7 and "
+        "at zxid 1:9"
     )
     [drawn] = result.anomalies
     assert history.ops[drawn.at].process == 1 and {e.kind for e in drawn.edges} == {"ww"}
@@ -116,7 +117,8 @@ def test_item_taken_twice_is_told_with_both_takes_and_drawn() -> None:
 def test_lost_item_is_told_with_what_shows_that_it_is_gone() -> None:
     result = judge(A, B, TOOK_A, END)
     assert result.cause == (
-        "item lost: process 11 had put 101 as item 1 of queue 1 at zxid 1:5, but process 9 found the "
+        "item lost: process 11 had put 101 as item 1 of queue 1 at zxid 1:5, but process 9 "
+        "found the "
         "queue empty, and nobody had asked to take 1 by then"
     )
 
