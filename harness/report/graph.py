@@ -311,7 +311,7 @@ def _around(a: Box, b: Box, boxes: Sequence[Box], margin: float) -> list[Point]:
     for p, q in combinations([*ends, *corners], 2):
         if not _hits((p, q), boxes):
             ways.add_edge(p, q, weight=dist(p, q))
-    way = nx.shortest_path(ways, *ends, weight="weight") if nx.has_path(ways, *ends) else ends
+    way = nx.dijkstra_path(ways, ends[0], ends[1]) if nx.has_path(ways, *ends) else ends
     return [*_fine(way, 8), ends[1]]
 
 

@@ -303,7 +303,8 @@ def test_many_runs_of_one_plan_are_kept_and_not_drawn(capsys: Output) -> None:
 def test_run_that_is_not_as_expected_says_why_and_how_to_have_it_again(made: Made) -> None:
     code, out, folder = made
     assert code == 1
-    assert "split: toy: not linearizable, NOT as the plan expects" in out
+    assert "split: Stale read: n2 returned " in out
+    assert "\n  toy: not linearizable, NOT as the plan expects" in out
     assert "\ntoy: linearizable, as expected" in out
     assert "again    weaklink run plans/split.yaml --driver sim --seed 1 " in out
     assert "--set system.timeout=500ms" in out

@@ -55,7 +55,7 @@ def test_services_start_after_those_that_they_depend_on() -> None:
 
 def test_operation_that_is_called_read_changes_nothing_however_it_is_asked() -> None:
     asks = {"operations": {"read": {"post": "/search"}, "order": {"post": "/orders"}}}
-    assert system_of(load_plan(shop(workload=asks))).database.reads == {"read"}
+    assert system_of(load_plan(shop(workload=asks))).reads == {"read"}
 
 
 def test_each_is_told_where_the_others_are() -> None:
