@@ -24,6 +24,7 @@ from weaklink.harness.contracts.protocol import ClientCore, NodeId
 from weaklink.harness.contracts.speaking import speaks
 from weaklink.harness.contracts.system import (
     System,
+    everyone,
     is_marked,
     is_own,
     node_names,
@@ -39,6 +40,7 @@ from weaklink.harness.plan.model import (
     OPERATIONS,
     PROGRAM,
     SERVICES,
+    Logs,
     Named,
     Plan,
     package_names,
@@ -62,6 +64,7 @@ class Test(Struct, frozen=True):
     generator: Any
     checkers: Mapping[str, Checker]
     online: Online | None = None
+    logs: Mapping[NodeId, Logs] = {}  # every node, with what it must not log
 
 
 def _own(whose: str, where: str, *, is_given: bool = False) -> Any:
@@ -451,7 +454,21 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
         generator=_generator(plan, load, faults, online, goes_on=has_processes(plan, built)),
         checkers=_checkers(plan, load, says_what_it_holds(built)),
         online=online,
+        logs=_logs(plan, built),
     )
+
+
+def _logs(plan: Plan, built: System) -> dict[NodeId, Logs]:
+    """What each node must not log; also what only runs once, before the others."""
+    database = foreign(built)
+    once = [name for stage in database.stages() for name in stage] if database else []
+    service = {node: name for name, some in getattr(built, "services", {}).items() for node in some}
+    rules = {}
+    for node in dict.fromkeys((*everyone(built), *once)):
+        rule = plan.logs + plan.logs.services.get(service.get(node, node), Logs())
+        known = database.part(node).never_logs if database and rule.known else ()
+        rules[node] = rule + Logs(known)
+    return rules
 
 
 def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:

@@ -268,12 +268,17 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
     """Mistakes in `checkers` and `expect`; what is expected of a checker that does not run would
     always come out as expected."""
     from weaklink.checker import REGISTRY
+    from weaklink.checker.run.said import NOTHING
 
+    services = plan.system.options.get("services", ()) if system else plan.logs.services
+    for name in plan.logs.services:
+        if name not in services:
+            yield f"logs.services.{name}", f"there is no service {name!r}"
     for i, name in enumerate(plan.checkers):
         if name not in REGISTRY and not is_own(name):
             yield f"checkers.{i}", f"unknown checker {name!r}: {nearest(name, set(REGISTRY))}"
     own = load.checkers if load else plan.expect  # of a workload that is wrong nobody knows them
-    running = {"faults", "stats", "availability", "invariants", "nodes", *own}
+    running = {"faults", "stats", "availability", "invariants", "nodes", *NOTHING, *own}
     running |= {short_name(name) for name in plan.checkers}
     running |= {str(sentence) for promise in plan.promises for sentence in promise}
     running |= {"convergence"} if system is None or says_what_it_holds(system) else set()

@@ -140,6 +140,19 @@ class History:
         """The nemesis's ops, invocations and completions, in order."""
         return [op for op in self.ops if op.process == "nemesis"]
 
+    def watched(self, f: str) -> list[Op]:
+        """The lines of this f that complete nothing (harness.op.seen), in order."""
+        if self.sheet is None:
+            return [op for op in self._unpaired if op.f == f and op.process == WATCH]
+        if f not in self.sheet.fs:
+            return []
+        places = ((self.sheet.f == self.sheet.fs.index(f)) & (self.sheet.process < 0)).nonzero()[0]
+        return [op for i in places.tolist() if (op := self.ops[i]).process == WATCH]
+
+    @cached_property
+    def _unpaired(self) -> list[Op]:
+        return [self.ops[i] for i, j in enumerate(self.partner) if j < 0]
+
     @cached_property
     def time(self) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Column: the time of each op in ns, shape (len(self),)."""

@@ -46,7 +46,7 @@ from weaklink.harness.contracts.nemesis import (
     Wipe,
 )
 from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import OK, Op, seen
+from weaklink.harness.op import NO_TERM, OK, Op, seen
 
 BEGUN: dict[type, str] = {
     BumpClock: CLOCK, StrobeClock: CLOCK, SlowDisk: SLOW, FillDisk: FULL, Corrupt: DAMAGED
@@ -65,18 +65,22 @@ class Roles:
 
     def __init__(self) -> None:
         self._roles: dict[NodeId, Role] = {}
-        self._reported: dict[NodeId, Role] = {}
+        self._reported: dict[NodeId, Op] = {}
         self.tell: Callable[[Op], object] = id
 
     def note(self, node: NodeId, data: Mapping[str, Any]) -> None:
         """Take in the data of a Note("role", ...) of this node's present incarnation."""
-        role = Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0)))
+        self.take(node, Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0))))
+
+    def take(self, node: NodeId, role: Role, *, is_sure: bool = True, is_term: bool = True) -> None:
+        """Take in a node's role. Faults aim by it at once; the history has it if it `is_sure`, and
+        says of a leader whether its epoch `is_term`."""
         old = self._roles.get(node)
         if old is None or role.epoch >= old.epoch:
             self._roles[node] = role
-        if role != self._reported.get(node):
-            self._reported[node] = role
-            self.tell(_line(node, role))
+        if is_sure and (line := _line(node, role, is_term)) != self._reported.get(node):
+            self._reported[node] = line
+            self.tell(line)
 
     def begins(self, node: NodeId, state: str) -> None:
         """Take in the state of a Note("state", ...)."""
@@ -85,8 +89,8 @@ class Roles:
     def begin(self, tell: Callable[[Op], object]) -> None:
         """Report changes of role to `tell` from now on, beginning with the roles known already."""
         self.tell = tell
-        for node, role in self._reported.items():
-            tell(_line(node, role))
+        for line in self._reported.values():
+            tell(line)
 
     def clear(self, node: NodeId) -> None:
         """Forget the role of a node that was killed."""
@@ -97,9 +101,10 @@ class Roles:
         return dict(self._roles)
 
 
-def _line(node: NodeId, role: Role) -> Op:
-    value = [role.name, role.epoch, *([role.group] if role.group else [])]
-    return seen("role", value, node=node)
+def _line(node: NodeId, role: Role, is_term: bool) -> Op:
+    if role.name == "leader" and role.epoch and not is_term:
+        return seen("role", [role.name, role.epoch, role.group, NO_TERM], node=node)
+    return seen("role", [role.name, role.epoch, *([role.group] if role.group else [])], node=node)
 
 
 class Ills:

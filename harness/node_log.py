@@ -85,23 +85,30 @@ class Growth:
     """Notes when the logs of these nodes grow, while a run goes on."""
 
     def __init__(self, folder: Path, nodes: Iterable[NodeId]) -> None:
-        self._marks: dict[str, _Marks] = {str(folder / node / LOG): [(0, 0)] for node in nodes}
+        self._logs = {node: str(folder / node / LOG) for node in nodes}
+        self._marks: dict[NodeId, _Marks] = {node: [(0, 0)] for node in self._logs}
 
     def look(self, now: Nanos) -> None:
         """Note how many bytes each log has now."""
-        for path, marks in self._marks.items():
+        for node, marks in self._marks.items():
             with suppress(OSError):
-                if (size := os.stat(path).st_size) > marks[-1][0]:
+                if (size := os.stat(self._logs[node]).st_size) > marks[-1][0]:
                     marks.append((size, now))
 
-    def save(self) -> None:
+    def save(self) -> dict[NodeId, int | None]:
         """Keep it beside each log, counted in lines: these stay where they are when a secret is
-        taken out. What cannot be written costs only the times."""
-        for path, marks in self._marks.items():
+        taken out. Returns how many lines each log had at the last look, None where it cannot be
+        read. What cannot be written costs only the times."""
+        counts: dict[NodeId, int | None] = dict.fromkeys(self._marks)
+        for node, marks in self._marks.items():
             with suppress(OSError, UserError):
-                log, lines, kept = contents(Path(path)), 0, []
+                path, lines, kept = Path(self._logs[node]), 0, []
+                log = contents(path)
                 for (start, _), (end, time) in pairwise(marks):
                     lines += log.count(b"\n", start, end)
                     kept.append((lines, time))
+                last = marks[-1][0]
+                counts[node] = lines + (log[last - 1 : last] not in (b"", b"\n"))
                 if kept:
-                    write_whole(Path(path).with_name(TIMES), msgspec.json.encode(kept))
+                    write_whole(path.with_name(TIMES), msgspec.json.encode(kept))
+        return counts

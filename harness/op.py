@@ -20,6 +20,8 @@ NODE_LINES = ("role", "state")  # the f of lines in which nodes speak of themsel
 NEMESIS = "nemesis"
 WATCH = "watch"
 PROMISE = "promise"  # the f of lines in which a question is answered that a promise depends on
+LOGGED, ASSERTION = "logged", "assertion"  # the f of lines with what nodes wrote to their files
+NO_TERM = "no term"  # in the value of a role: nobody was elected for its epoch
 
 Process = int | str
 
@@ -88,8 +90,9 @@ def seen(f: str, value: Any, **fields: Any) -> Op:
     deleted, changed, child; f "session" with value opened, moved, closed or expired; f "role" with
     what a node says it is, and under which epoch: ["leader", 3]; or f "state" with what it begins,
     such as "joining", which generators hear and no history has; f "promise" with {"promise": its
-    sentence, "asked": when (ns), "answer": ...} or, where there was none, "error". Give `session`,
-    `node` and `position` where they are known."""
+    sentence, "asked": when (ns), "answer": ...} or, where there was none, "error"; f "logged" and
+    "assertion" as harness/listener.py makes them. Give `session`, `node` and `position` where they
+    are known."""
     return Op(-1, -1, WATCH, INFO, f, value, **fields)
 
 

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Result
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Quote, Result
 from weaklink.harness.situations import Situation
 
 EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_USAGE, EXIT_BROKEN = 0, 1, 2, 254, 255
@@ -60,6 +60,7 @@ class Judged(Struct, frozen=True):
     anomalies: tuple[str, ...] = ()  # each in one sentence
     attempts: tuple[tuple[Attempt, ...], ...] = ()
     headline: str = ""
+    quotes: tuple[Quote, ...] = ()
 
     @property
     def exit(self) -> int:
@@ -74,7 +75,8 @@ class RunResult(Struct, frozen=True):
     should know (a picture that could not be drawn, a node that ended by itself). `stopped` says why
     the run was ended before its time, None where it was not. `situations` are those it was in.
     `failure` is what went wrong, called alike over plans, seeds and nights; "" where nothing did.
-    `headline` says it of this run, in one sentence.
+    `headline` says it of this run, in one sentence. `reached` says of each of the nodes' assertions
+    how far the run got with it (checker.run.said.reached).
     """
 
     plan: str
@@ -94,6 +96,7 @@ class RunResult(Struct, frozen=True):
     notes: tuple[str, ...] = ()
     stopped: str | None = None
     situations: frozenset[Situation] = frozenset()
+    reached: Mapping[str, str] = {}
 
 
 def expected(name: str, expect: Mapping[str, str]) -> str:
@@ -108,7 +111,9 @@ def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
     attempts = tried if any(tried) else ()
     said = result.headline or next((anomaly.headline for anomaly in result.anomalies), "")
     wanted = expected(name, expect)
-    return Judged(result.verdict, wanted, result.cause, result.data, sentences, attempts, said)
+    return Judged(
+        result.verdict, wanted, result.cause, result.data, sentences, attempts, said, result.quotes
+    )
 
 
 def worst_within(exits: Sequence[int]) -> int:
@@ -137,9 +142,10 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
     says most: `linearizable: read of key # by process # through node returned # at #`."""
     return tuple(
         dict.fromkeys(
-            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {reason(text)}"
+            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {text}"
             for name, judged in _decisive(results).items()
-            for text in (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
+            for text in [quote.kind for quote in judged.quotes]
+            or map(reason, (judged.cause or f"it is {judged.verdict}", *judged.anomalies))
         )
     )
 

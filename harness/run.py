@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from msgspec import UNSET
@@ -25,14 +27,13 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Status
-from weaklink.harness.contracts.system import everyone
 from weaklink.harness.dead_end import DeadEnd
 from weaklink.harness.error import UserError
 from weaklink.harness.history import History
 from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.lies.client import Lie
-from weaklink.harness.listener import Listener
-from weaklink.harness.op import Op
+from weaklink.harness.listener import Listener, logged
+from weaklink.harness.op import ASSERTION, LOGGED, Op
 from weaklink.harness.outcome import (
     EXIT_OK,
     EXIT_UNKNOWN,
@@ -56,8 +57,8 @@ LATE = ("failures", "wrong")  # what is kept of simulated runs is known when the
 
 class Recorder:
     """Where the interpreter's ops go: into memory, into the run's folder if there is one, and to
-    who judges them while the run goes on. Errors, which may be any library's words, are without the
-    values of the plan's variables: these may be secrets."""
+    who judges them while the run goes on. Errors and what nodes wrote, which may be anybody's words,
+    are without the values of the plan's variables: these may be secrets."""
 
     def __init__(
         self,
@@ -73,6 +74,8 @@ class Recorder:
     def __call__(self, op: Op) -> None:
         if self._variables and op.error is not UNSET:
             op = replace(op, error=self._hidden(op.error))
+        if self._variables and op.f in (LOGGED, ASSERTION) and not op.is_client:
+            op = replace(op, value=self._hidden(op.value))
         self.ops.append(op)
         if self._write:
             self._write(op)
@@ -110,6 +113,7 @@ def run_plan(
     judges. Raises WorldError where the cluster cannot be started, and
     KeyboardInterrupt as it comes, after what was recorded is saved.
     """
+    from weaklink.checker.run import said
     from weaklink.checker.run.convergence import Convergence
 
     begun = time.monotonic()
@@ -123,7 +127,7 @@ def run_plan(
     tell = folder.log if folder else None
     steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
     try:
-        ending = _drive(test, steps, folder, recorder.ops, on_status)
+        ending = _drive(test, steps, folder, recorder.ops, on_status, has_processes=has_processes)
     except BaseException:
         if folder:
             folder.save_history(History(recorder.ops), {})
@@ -145,6 +149,7 @@ def run_plan(
     if is_whole and not (ending.dumps or ending.unhealthy or foreign(test.setup.system)):
         has_dumps = False  # all nodes were asked
         checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
+    checkers = said.beside(checkers, history, has_patterns=_forbids_lines(test))
     checked = {**check_all(checkers, history), **_seen_by_driver(ending, has_processes)}
     notes = [] if alarm is None else [said_of(alarm, checked)]
     notes += [*ending.notes, *one_sided(history), *unread(history)]
@@ -165,7 +170,8 @@ def run_plan(
         notes.append(f"this command stood still for {missed} s ({why}): no duration includes that")
     for name, verdict in plan.expect.items():
         if name not in checked and verdict != VALID and is_whole:
-            checked[name] = Result(UNKNOWN, f"no such check is made by the {plan.driver} driver")
+            why = said.NOTHING.get(name, f"no such check is made by the {plan.driver} driver")
+            checked[name] = Result(UNKNOWN, why)
     judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
     code = worst_within([j.exit for j in judged.values()])
     passes = passing(keep)
@@ -194,6 +200,7 @@ def run_plan(
         notes=tuple(notes),
         stopped=None if alarm is None else alarm.sentence,
         situations=situations(history),
+        reached=said.reached(history),
     )
     if folder is None:
         return outcome
@@ -236,25 +243,38 @@ def _drive(
     folder: RunFolder | None,
     ops: Sequence[Op],
     on_status: Callable[[Status, Sequence[Op]], None] | None,
+    *,
+    has_processes: bool,
 ) -> Ending:
-    setup = replace(test.setup, folder=folder.path if folder else None)
-    dead_end = DeadEnd() if foreign(setup.system) else None
-    listens = folder and (dead_end or test.driver.name == "live")
-    listener = Listener(steps, folder.path, everyone(setup.system)) if folder and listens else None
+    """Run the test, and end its history with what nodes wrote to their files. These need a folder,
+    also where the run keeps none."""
+    dead_end = DeadEnd() if foreign(test.setup.system) else None
+    path = folder.path if folder else None
+    with ExitStack() as stack:
+        if path is None and (has_processes or _forbids_lines(test)):
+            path = Path(stack.enter_context(TemporaryDirectory(prefix="weaklink-")))
+        listener = Listener(steps, path, test.logs) if path and has_processes else None
 
-    def status(now: Status) -> None:
-        if listener:
-            listener.look(now.now)
-        if dead_end:
-            dead_end.look(ops, now.now)
-        if on_status:
-            on_status(now, ops)
+        def status(now: Status) -> None:
+            if listener:
+                listener.look(now.now)
+            if dead_end:
+                dead_end.look(ops, now.now)
+            if on_status:
+                on_status(now, ops)
 
-    try:
-        return test.driver.drive(setup, listener or steps, status)
-    finally:
-        if listener:
-            listener.close()
+        try:
+            return test.driver.drive(replace(test.setup, folder=path), listener or steps, status)
+        finally:
+            lines = listener.close() if listener else []
+            if path and not listener:  # simulated cores, whose logs are written at the end
+                lines = [op for node, rule in test.logs.items() for op in logged(path, node, rule)]
+            for op in lines:
+                steps.observed(op, 0)
+
+
+def _forbids_lines(test: build.Test) -> bool:
+    return any(rule.never for rule in test.logs.values())
 
 
 def _keep_late(

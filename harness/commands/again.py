@@ -112,6 +112,7 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
 
     A run whose system or checkers are gone has no checks, and a note that says so.
     """
+    from weaklink.checker.run import said
     from weaklink.harness import build
 
     run = load_run(folder)
@@ -126,6 +127,11 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
     is_broken = verdicts.get("invariants") == INVALID  # which ended the run
     if run.results.get("stopped") or is_broken or verdicts.get("nodes") == UNKNOWN:
         checkers = of_a_part(checkers)
+    checkers = {  # older runs do not mark epochs that are no terms
+        name: checker
+        for name, checker in said.beside(checkers, run.history).items()
+        if name in checkers or name in before or not before
+    }
     results = check_all(checkers, run.history, time_limit)
     for name, stored in before.items():
         if name not in results and stored.get("verdict") in (VALID, INVALID, UNKNOWN):

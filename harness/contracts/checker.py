@@ -144,13 +144,24 @@ class Anomaly(Struct, frozen=True):
         return graph
 
 
+class Quote(Struct, frozen=True):
+    """Something that a node said, and that shows a bug. `kind` is what this failure is called in
+    every run, `sentence` says it of this one, and `lines` are to be shown below it as they are."""
+
+    kind: str
+    sentence: str
+    node: str
+    time: Nanos
+    lines: tuple[str, ...] = ()
+
+
 class Result(Struct, frozen=True):
     """A verdict (valid, unknown or invalid) with its reason.
 
     `cause` is None only for valid; `data` holds JSON-able figures; `anomalies` say what to draw.
     `headline` says of an invalid one what happened to the user's data, in one short sentence: "19
     of 336 acknowledged jobs lost". Without one, that of the first anomaly is used, or else the
-    beginning of the cause.
+    beginning of the cause. `quotes` are what nodes said, where that is what is wrong.
     """
 
     verdict: str
@@ -158,6 +169,7 @@ class Result(Struct, frozen=True):
     data: dict[str, Any] = {}
     anomalies: tuple[Anomaly, ...] = ()
     headline: str = ""
+    quotes: tuple[Quote, ...] = ()
 
 
 class Budget(Protocol):

@@ -41,6 +41,8 @@ from weaklink.harness.op import Op, fail, info
 from weaklink.harness.promise import Promise
 
 LIMIT = "limit"  # the only timer of a caller
+# How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.
+GO_BUGS = (r"^panic: runtime error", r"^fatal error: (concurrent map|sync: )")
 
 
 class Needed(Struct, frozen=True):
@@ -233,6 +235,10 @@ class Database(System, ABC):
 
     `backs_up` says that it has `backup` and `restore`, and `tools` what these need on each host.
 
+    `never_logs` are regular expressions for lines that it logs only when it has a bug, whatever
+    faults it is under. `has_terms` says that the epoch of a `role` is the term of an election,
+    which has one winner at most.
+
     `unpromised` are kinds of faults under which it promises less than otherwise, and why: `weaklink
     explore` leaves them out.
     """
@@ -262,6 +268,8 @@ class Database(System, ABC):
     replaced: frozenset[NodeId] = frozenset()
     backs_up: bool = False
     tools: tuple[Needed, ...] = ()
+    never_logs: tuple[str, ...] = ()
+    has_terms: bool = False
     unpromised: Mapping[str, str] = {}
     message: Any = Asked | Dropped | Begun | Answered | Told
 

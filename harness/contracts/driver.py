@@ -96,7 +96,8 @@ class Ending(Struct, frozen=True):
 
 
 class Status(Struct, frozen=True):
-    """For the progress bar; a driver calls `on_status` with it about four times a second."""
+    """For the progress bar; a driver calls `on_status` with it about four times a second.
+    Where nodes are processes, it does so a last time just before it ends them."""
 
     now: Nanos
     view: View

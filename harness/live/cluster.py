@@ -12,6 +12,7 @@ from collections.abc import Coroutine, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
+from weaklink.harness import assertion
 from weaklink.harness.clock import AN_HOUR, SECOND, Nanos
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Setup
@@ -320,6 +321,11 @@ class Cluster:
         """What a reader of the run should know of its network."""
         return ()
 
+    async def catch_up(self) -> None:
+        """Have in the run's folder all that nodes on other machines have logged so far."""
+        if follow := getattr(self.hosts, "catch_up", None):
+            await follow()
+
     async def close(self) -> None:
         """End every process, wherever it stands; nothing is left when this returns."""
         self._closing = True
@@ -349,6 +355,7 @@ class Cluster:
                 folder=member.folder,
                 log=member.log,
                 module="weaklink.harness.live.node",
+                environment=member.variables(),
             ),
             Pipe(control.FromNode, lambda note: self._heard(member, note)),
         )
@@ -401,7 +408,7 @@ class Cluster:
 
     def _heard(self, member: Member, note: control.FromNode) -> None:
         if isinstance(note, control.RoleNote):
-            self.roles.note(member.name, {"role": note.role, "epoch": note.epoch})
+            self.roles.note(member.name, {"role": note.role, "epoch": note.epoch, "group": note.group})
         elif isinstance(note, control.StateNote):
             self.roles.begins(member.name, note.state)
         elif isinstance(note, control.MembersNote):
@@ -454,6 +461,10 @@ class Member:
         self.answer: asyncio.Future[Any] | None = None  # what the next order is answered with
         self.peak_mb = 0.0
         self.syncs = 0
+
+    def variables(self) -> dict[str, str]:
+        """What every node finds in its environment, at this start of it."""
+        return assertion.file_of(self.folder, self.incarnation)
 
     async def describe(self, what: str) -> str:
         """A sentence on what became of the node, with the last lines of its log."""

@@ -81,6 +81,7 @@ class RoleNote(Struct, frozen=True, tag=True):
 
     role: str
     epoch: int
+    group: int = 0
 
 
 class StateNote(Struct, frozen=True, tag=True):

@@ -89,6 +89,8 @@ class _Run:
             figures = {"ready_s": round(ready, 3), **await cluster.figures()}
             if missed > STILL:
                 figures["stood_still_s"] = round(missed / SECOND, 1)
+            await cluster.catch_up()
+            self._on_status(Status(self._clock.now(), cluster.view()))
             ill = tuple(cluster.unhealthy), tuple(cluster.hindered)
             return Ending(dumps, None, figures, *ill, notes=await cluster.notes())
         finally:

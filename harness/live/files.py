@@ -62,12 +62,10 @@ def read(path: str) -> bytes:
         return b""
 
 
-def logs(folder: str) -> list[tuple[str, int]]:
-    """The logs in a folder and below it: the path from there, and the size."""
-    return [
-        (str(path.relative_to(folder)), path.stat().st_size)
-        for path in sorted(Path(folder).rglob("*.log"))
-    ]
+def logs(folder: str, *patterns: str) -> list[tuple[str, int]]:
+    """The files below a folder that match these patterns: the path from there, and the size."""
+    paths = sorted(path for pattern in patterns for path in Path(folder).glob(pattern))
+    return [(str(path.relative_to(folder)), path.stat().st_size) for path in paths]
 
 
 def part(path: str, start: int) -> bytes:

@@ -153,7 +153,8 @@ class Node:
         else:
             self._log(f"{effect.what} {effect.data}")
             if effect.what == "role":
-                self.channel.send(control.RoleNote(effect.data["role"], effect.data["epoch"]))
+                role = effect.data["role"], effect.data["epoch"], effect.data.get("group", 0)
+                self.channel.send(control.RoleNote(*role))
             elif effect.what == "state":
                 self.channel.send(control.StateNote(effect.data["state"]))
             elif effect.what == "members":

@@ -22,6 +22,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness import assertion
 from weaklink.harness.contracts.database import (
     Database,
     Launch,
@@ -170,7 +171,7 @@ class Programs(Cluster):
             folder=folder,
             log=f"{folder}/node.log",
             argv=launch.argv,
-            environment=launch.environment,
+            environment={**launch.environment, **assertion.file_of(folder, 1)},
             cwd=folder,
         )
         running = await host.start(task)
@@ -457,7 +458,7 @@ class Programs(Cluster):
         await self._lay_out(member.host, folder, launch)
         member.incarnation += 1
         member.killed = member.paused = member.out_of_room = member.was_refused = False
-        environment = {**launch.environment, **ready}
+        environment = {**launch.environment, **ready, **member.variables()}
         if member.name in self._ports:
             self._ports[member.name].open(True)
         if self._ports:
@@ -611,10 +612,16 @@ class Programs(Cluster):
         return WorldError("\n".join([said, *await self._missed(member.host)]))
 
     async def _ask_now_and_then(self, member: Member) -> None:
-        """Keep `roles` up to date: the database says so when it is asked, not by itself."""
+        """Keep `roles` up to date: the database says so when it is asked, not by itself.
+
+        Few read their role and their term at the same instant, so an answer may have one from
+        before an election and the other from after it. The history has a term's leader only once
+        it has said so twice in a row."""
         every = SELDOM if isinstance(self.hosts, SimulatedHosts) else ASK_EVERY
+        has_terms = self.database.part(member.name).has_terms
+        role: Role | None = None
         while True:
-            role: Role | None = None
+            before, role, is_sure = role, None, True
             if member.running is not None and not member.paused:
                 with contextlib.suppress(Exception):
                     async with asyncio.timeout(ASK_LIMIT):
@@ -622,10 +629,11 @@ class Programs(Cluster):
             if not member.paused:  # what it said last is out of date, whichever epoch it was of
                 self.roles.clear(member.name)
             if role is not None:
-                self.roles.note(member.name, {"role": role.name, "epoch": role.epoch})
+                is_sure = role == before or not (has_terms and role.name == "leader" and role.epoch)
+                self.roles.take(member.name, role, is_sure=is_sure, is_term=has_terms)
             with contextlib.suppress(WorldError):  # the machine is busy: next time
                 await self._share_more(member)
-            await asyncio.sleep(every)
+            await asyncio.sleep(every if is_sure else ASK_EVERY)
 
 
 async def _why_not(asked: Awaitable[bool]) -> str:

@@ -105,6 +105,7 @@ class Speakers(Cluster):
                     argv=self._command,
                     # One in Python is to find its own modules, not ours.
                     environment={
+                        **member.variables(),
                         DATA: member.data,
                         "PYTHONPATH": os.environ.get("PYTHONPATH", ""),
                     },

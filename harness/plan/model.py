@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 from msgspec.structs import asdict, fields
 
 from weaklink.harness.clock import SECOND, Nanos
@@ -45,6 +45,25 @@ class Require(Struct, frozen=True):
 NOTHING = Require(0, 0, 0, 0)
 
 
+class Logs(Struct, frozen=True, omit_defaults=True, rename={"but": "except"}):
+    """What nodes must not log: a line that matches one of the regular expressions in `never`,
+    unless it also matches one in `but`. With `known`, what Weaklink knows of a database is
+    forbidden, too. `services` has more of the same for the nodes of one service."""
+
+    never: tuple[str, ...] = ()
+    but: tuple[str, ...] = ()
+    known: bool = True
+    services: Mapping[str, Logs] = {}
+
+    def __add__(self, other: Logs) -> Logs:
+        services = {
+            name: self.services.get(name, Logs()) + other.services.get(name, Logs())
+            for name in (*self.services, *other.services)
+        }
+        never, but = dict.fromkeys(self.never + other.never), dict.fromkeys(self.but + other.but)
+        return Logs(tuple(never), tuple(but), self.known and other.known, services)
+
+
 class Plan(Struct, frozen=True):
     """A plan as it is run. Times are ns. The keys of the YAML file are these names."""
 
@@ -68,6 +87,7 @@ class Plan(Struct, frozen=True):
     expect: Mapping[str, str] = {}
     require: Require = Require()
     stop_on: str = ""
+    logs: Logs = Logs()  # with what its system says
     costs: Costs = Costs()
     promises: tuple[Mapping[str, Any], ...] = ()  # in words, each with its question
     options: Mapping[str, Any] = {}  # the driver's own: latency, base_port, ...
@@ -114,6 +134,7 @@ def dump_plan(plan: Plan, command: str = "") -> str:
         document[key] = {"name": document[key].name, **document[key].options}
     document["nemesis"] = [{"fault": fault.name, **fault.options} for fault in plan.nemesis]
     document["require"] = asdict(plan.require)
+    document["logs"] = to_builtins(plan.logs)
     for key in ("nemesis_interval", "time_limit", "recovery"):
         document[key] = exact(document[key])
     document["costs"] = _costs(plan.costs)

@@ -19,7 +19,7 @@ from weaklink.harness.clock import duration
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.cost import Costs
 from weaklink.harness.error import PlanError, UserError, nearest
-from weaklink.harness.plan.model import ALONE, OPERATIONS, PROGRAM, SERVICES, Named, Plan, Require
+from weaklink.harness.plan.model import ALONE, OPERATIONS, PROGRAM, SERVICES, Logs, Named, Plan, Require
 from weaklink.harness.plan.tree import (
     Mistake,
     Override,
@@ -137,12 +137,40 @@ def read(tree: Tree, path: Path | None, mistakes: list[Mistake]) -> Plan | None:
             mistakes.append(Mistake(tree.find("concurrency"), "concurrency", what))
     if not all(key in values for key in ("name", "system", "workload")):
         return None
+    _gather_logs(tree.value["system"], values, mistakes)
     _side_by_side(tree, values, mistakes)
     has_secrets = is_own(values["system"].name) or values["system"].name in (PROGRAM, SERVICES)
     secret = ["options", *(["system"] if has_secrets else [])]
     variables = Tree({k: v for k, v in tree.value.items() if k in secret}, tree.place).variables()
     variables.pop((".system.name", values["system"].name), None)  # whoever reads a run needs it
     return Plan(**values, path=path, variables=variables)
+
+
+def _gather_logs(tree: Tree, values: dict[str, Any], mistakes: list[Mistake]) -> None:
+    """Move `logs` from the system and from each of its services to the plan: it says how a run is
+    judged, and is no option of theirs. A database that is a service has it among its options."""
+    system = values["system"]
+    if is_own(system.name):
+        return
+
+    def take(tree: Tree, options: Any, field: str) -> Logs:
+        found: dict[str, Any] = {}
+        wrong: list[Mistake] = []
+        if isinstance(options, dict) and options.pop("logs", None) is not None:
+            _read_field("logs", tree.value["logs"], found, wrong)
+        mistakes.extend(Mistake(it.place, f"{field}.{it.field}", it.what) for it in wrong)
+        logs: Logs = found.get("logs", Logs())
+        return logs
+
+    logs = values.get("logs", Logs()) + take(tree, system.options, "system")
+    services = system.options.get("services")
+    for name, service in services.items() if isinstance(services, dict) else ():
+        there, field = tree.value["services"].value[name], f"system.services.{name}"
+        own = take(there, service, field)
+        for key in service if isinstance(service, dict) and "command" not in service else ():
+            own += take(there.value[key], service[key], f"{field}.{key}")
+        logs += Logs(services={name: own} if own != Logs() else {})
+    values["logs"] = logs
 
 
 def _side_by_side(tree: Tree, values: dict[str, Any], mistakes: list[Mistake]) -> None:
@@ -385,6 +413,54 @@ def _require(tree: Tree) -> Require:
     return Require(**_each(good, _whole(0), wrong))
 
 
+def _logs(tree: Tree) -> Logs:
+    readers: dict[str, Reader] = {
+        "never": _patterns,
+        "except": _patterns,
+        "known": _flag,
+        "services": _mapping(_logs, "{api: {never: [panic]}}"),
+    }
+    if not isinstance(tree.value, dict):
+        raise _Invalid(f"expected a mapping such as {{never: [panic]}}, got {kind(tree.value)}")
+    values: dict[str, Any] = {}
+    problems: list[_Invalid] = []
+    for key, child in tree.value.items():
+        try:
+            if key not in readers:
+                raise _Invalid(f"unknown key; {nearest(key, set(readers))}")
+            values["but" if key == "except" else key] = readers[key](child)
+        except (_Invalid, ExceptionGroup) as error:
+            problems += _inside(error, key, child)
+    if problems:
+        raise ExceptionGroup("mistakes", problems)
+    return Logs(**values)
+
+
+def _patterns(tree: Tree) -> tuple[str, ...]:
+    """Regular expressions; one alone needs no list."""
+    if not isinstance(tree.value, list):
+        return (_pattern(tree),)
+    return tuple(_each({str(i): e for i, e in enumerate(tree.value)}, _pattern).values())
+
+
+def _pattern(tree: Tree) -> str:
+    text = _text(tree)
+    try:
+        re.compile(text)
+    except (re.error, OverflowError, RecursionError) as error:
+        hint = "write \\ before ( [ * + ? to match the character itself"
+        raise _Invalid(f"{text!r} is not a regular expression ({error}); {hint}") from None
+    if not text:
+        raise _Invalid("an empty pattern matches every line")
+    return text
+
+
+def _flag(tree: Tree) -> bool:
+    if not isinstance(tree.value, bool):
+        raise _Invalid(f"expected true or false, got {kind(tree.value)}")
+    return tree.value
+
+
 def _times(tree: Tree) -> float:
     """How many times as long: `10` or `10x`."""
     value = tree.value
@@ -451,7 +527,7 @@ def _each(
     for key, child in children.items():
         try:
             values[key] = inner(child)
-        except _Invalid as error:
+        except (_Invalid, ExceptionGroup) as error:
             problems += _inside(error, key, child)
     if problems:
         raise ExceptionGroup("mistakes", problems)
@@ -489,6 +565,7 @@ READERS: dict[str, Reader] = {
     "expect": _mapping(_word(*EXPECTATIONS), "{linearizable: invalid}"),
     "require": _require,
     "stop_on": _stop_on,
+    "logs": _logs,
     "costs": _costs,
     "promises": _promises,
     "options": _mapping(Tree.plain, "{latency: 1ms}"),

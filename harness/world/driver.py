@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from weaklink.harness import assertion
 from weaklink.harness.clock import SECOND, show
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
@@ -176,7 +177,8 @@ class _Run:
     def written(self) -> Iterator[str]:
         """What programs have left in their nodes' folders beside {data}, and in their homes."""
         for folder, given in self._given.items():
-            yield from (f"{folder.name}/{it}" for it in sorted({*os.listdir(folder)} - given))
+            ours = given | {path.name for path in folder.glob(assertion.FILES)}
+            yield from (f"{folder.name}/{it}" for it in sorted({*os.listdir(folder)} - ours))
             home = Path(self._world.folder, folder.name)
             files = sorted(it.relative_to(home) for it in home.rglob("*") if _has_data(it))
             yield from (f"~/{file} of {folder.name}" for file in files)

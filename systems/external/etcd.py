@@ -166,11 +166,11 @@ class Etcd(Database):
         return True
 
     async def role(self, me: Place) -> Role | None:
-        """The role by the node's own status."""
-        status = await _once(me, "maintenance/status", {})
-        own_id, leader = status["header"]["member_id"], status.get("leader", "0")
-        name = "leader" if own_id == leader else "follower"
-        return Role(name, int(status.get("raftTerm", 0)))
+        """The role and term by the node's Raft. `maintenance/status` will not do: its term is that
+        of the last entry applied, so a new leader says the term of the one before it."""
+        async with connection(me, limit=1.0) as http:
+            raft = (await http.get("/debug/vars")).json()["raft.status"]
+        return Role("leader" if raft["raftState"] == "StateLeader" else "follower", raft["term"])
 
     async def version(self, me: Place) -> str:
         """The server's version, such as 3.4.23."""

@@ -115,7 +115,7 @@ class Program(Database):
 
     alone = True  # no other service stands beside it: then clients have to be able to ask it
     relayed = True  # it learns of its peers from its command: so they can be reached by relays
-    at_localhost = may_be_python = True
+    at_localhost = may_be_python = has_terms = True
 
     def __init__(
         self,

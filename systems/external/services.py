@@ -19,6 +19,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import msgspec
+from msgspec.structs import replace
 
 from weaklink.harness.clock import interval
 from weaklink.harness.contracts.database import Client, Database, Launch, Place, Places, Seen
@@ -144,7 +145,7 @@ class Services(Database):
         try:
             call = msgspec.convert(given, Call)
             call.check(known)
-            return msgspec.structs.replace(call, at=self._at(call))
+            return replace(call, at=self._at(call))
         except (msgspec.ValidationError, ValueError) as error:
             what, _, field = str(error).partition(" - at `$.")
             inner = f".{field.rstrip('`')}" if field else ""
@@ -247,8 +248,12 @@ class Services(Database):
         return await self.part(me.name).ready(me)
 
     async def role(self, me: Place) -> Role | None:
-        """What its service says that it is."""
-        return await self.part(me.name).role(me)
+        """What its service says that it is. Each service that has roles is a group of its own,
+        since it has its own leader."""
+        role = await self.part(me.name).role(me)
+        groups = [name for name in self.services if self._parts[name].roles]
+        name = self._of[me.name]
+        return role and replace(role, group=groups.index(name) if name in groups else len(groups))
 
     async def dump(self, me: Place) -> Any:
         """What it holds, of the service that clients turn to."""

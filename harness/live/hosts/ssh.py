@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 import paramiko
 
+from weaklink.harness import assertion
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.error import WorldError, shortened
 from weaklink.harness.live import files
@@ -107,6 +108,9 @@ class _Feeding(asyncio.Transport):
     def close(self) -> None:
         """Close the pipe there."""
         self._agent.tell(agent_protocol.Hang(self._number))
+FOLLOW_EVERY = 0.2  # seconds between fetches of what nodes write, which gives it its time
+SAID = ("*/node.log", f"*/{assertion.FILES}")
+ALL = ("**/*.log", SAID[1])
 
 
 class SshHost:
@@ -183,18 +187,19 @@ class SshHost:
         """Have this run there at the end, however that comes."""
         self._agent.tell(agent_protocol.Undo(tuple(command)))
 
-    async def fetch(self) -> None:
-        """Bring all logs there into the run's folder. Raises WorldError."""
+    async def fetch(self, *, all: bool) -> None:
+        """Bring `all` logs there into the run's folder, or only what nodes have added to their own
+        since the last time. Raises WorldError."""
         if not self._opened or self._agent.gone:
             return
-        for path, size in await self.call(files.logs, self._there):
+        for path, size in await self.call(files.logs, self._there, *(ALL if all else SAID)):
             where = PurePosixPath(path)
             if where.is_absolute() or ".." in where.parts:
                 continue
             if len(where.parts) == 1:  # the agent's own
                 where = PurePosixPath(f"{where.stem}-{self._remote.host}{where.suffix}")
             if size:
-                await self._copy(path, size, self._folder / where)
+                await self._copy(path, size, self._folder / where, anew=all)
 
     async def close(self) -> None:
         """End all processes on this host."""
@@ -249,10 +254,10 @@ class SshHost:
             samples.append((after - before, there - (before + after) // 2))
         return int(min(samples)[1])
 
-    async def _copy(self, path: str, size: int, to: Path) -> None:
+    async def _copy(self, path: str, size: int, to: Path, *, anew: bool) -> None:
         to.parent.mkdir(parents=True, exist_ok=True)
-        done = 0
-        with to.open("wb") as file:
+        with to.open("ab") as file:
+            done = file.truncate(0) if anew or size < file.tell() else file.tell()
             while done < size:
                 part = await self.call(files.part, f"{self._there}/{path}", done)
                 if not part:
@@ -327,6 +332,8 @@ class SshHosts:
         self._all = [host for host in hosts.values() if host in self.of.values()]
         self._system = system
         self._failed = failed
+        self._fetching = asyncio.Lock()
+        self._following: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
         """Log in on all hosts and start their agents. Raises WorldError for the first that cannot
@@ -338,9 +345,24 @@ class SshHosts:
         for end in ends:
             if isinstance(end, BaseException):
                 raise end
+        self._following = asyncio.create_task(self._follow())
+
+    async def _follow(self) -> None:
+        while True:
+            await asyncio.sleep(FOLLOW_EVERY)
+            await self.catch_up()
+
+    async def catch_up(self) -> None:
+        """Fetch what nodes have written to their logs and of their assertions. A host that is lost
+        says so elsewhere."""
+        async with self._fetching:
+            fetches = [host.fetch(all=False) for host in self._all]
+            await asyncio.gather(*fetches, return_exceptions=True)
 
     async def close(self) -> None:
         """Fetch the logs of all hosts that can be reached, then end all agents."""
+        if self._following:
+            self._following.cancel()
         await asyncio.gather(*map(_let_go, self._all))
         await self.own.close()
 
@@ -352,5 +374,5 @@ class SshHosts:
 
 async def _let_go(host: SshHost) -> None:
     with suppress(WorldError):  # it was lost in the middle of it, and is told as that
-        await host.fetch()
+        await host.fetch(all=True)
     await host.close()
