@@ -127,6 +127,8 @@ def bands(history: History) -> list[FaultInterval]:
         if event.f in kind.starts:
             open_.setdefault(name, []).append(event)
         else:
+            if event.done is None and name not in open_:  # only the request names every package
+                name = (kind.name, "")
             end = event.done if event.done is not None else event.asked
             nodes = set(event.nodes)
             starts = open_.pop(name, [])
@@ -179,7 +181,7 @@ OUT = {  # what a fault makes of its nodes, by the op that begins it
 
 def minorities(faults: Sequence[FaultInterval], nodes: Sequence[str]) -> list[Minority]:
     """The times in which faults left no majority of the nodes, in order."""
-    hits = [(fault, _hit(fault, nodes)) for fault in faults if fault.f in OUT]
+    hits = [(fault, taken_out(fault, nodes)) for fault in faults if fault.f in OUT]
     hits.sort(key=lambda hit: [*OUT].index(hit[0].f))  # who is down and cut off is down
     found: list[Minority] = []
     for start, end in pairwise(sorted({time for f, _ in hits for time in (f.start, f.end)})):
@@ -192,7 +194,7 @@ def minorities(faults: Sequence[FaultInterval], nodes: Sequence[str]) -> list[Mi
     return found
 
 
-def _hit(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
+def taken_out(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
     """The replicas that a fault took out; of a partition the smaller side, and nobody where there
     are no sides."""
     hit = [node for node in nodes if node in fault.nodes]
@@ -219,7 +221,10 @@ def reigns(history: History) -> list[FaultInterval]:
             old[2].setdefault(name, str(op.node))
     epochs += [_reign(group, last, history.end) for group, last in now.items()]
     several = len(now) > 1
-    epochs = [replace(b, label=f"chain {b.package}, {b.label}") if several else b for b in epochs]
+    group_is = "group" if any("leader" in band.label for band in epochs) else "chain"
+    epochs = [
+        replace(b, label=f"{group_is} {b.package}, {b.label}") if several else b for b in epochs
+    ]
     return sorted(epochs, key=lambda b: (b.start, b.package))
 
 

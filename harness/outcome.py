@@ -143,7 +143,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
     return tuple(
         dict.fromkeys(
             f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {text}"
-            for name, judged in _decisive(results).items()
+            for name, judged in decisive(results).items()
             for text in [quote.kind for quote in judged.quotes]
             or map(reason, (judged.cause or f"it is {judged.verdict}", *judged.anomalies))
         )
@@ -152,7 +152,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
 
 def headline(results: Mapping[str, Judged]) -> str:
     """What came out otherwise than expected, in one sentence; "" where nothing did."""
-    for name, judged in _decisive(results).items():
+    for name, judged in decisive(results).items():
         return capital(finding(name, judged))
     return ""
 
@@ -195,7 +195,7 @@ def capital(sentence: str) -> str:
     return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)
 
 
-def _decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
+def decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
     """What came out otherwise than expected, by name, without what says no more: a broken invariant
     ended the run, and beside what is wrong it does not matter what nobody knows."""
 

@@ -6,12 +6,13 @@ All three are lines of the history that complete no operation (harness.op.seen).
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.harness.assertion import (
     ALWAYS_OR_UNREACHABLE,
@@ -235,9 +236,12 @@ def _result(
     if not kinds:
         unread = next((str(op.error) for op in lines if op.error is not UNSET), None)
         return Result(UNKNOWN if unread else VALID, unread, data)
-    shown = tuple(kinds.values())[:MOST]
-    first = shown[0]
-    when = f" at {show(first.time)}" if first.time else " while the nodes started"
-    faults = fault_words(bands(history), first.time, first.time, node=first.node)
-    cause = first.sentence + (when + faults) * history.timed
-    return Result(INVALID, cause, data, headline=first.sentence, quotes=shown)
+    first = [*kinds.values()][:MOST]
+    shown = tuple(_with_time(quote, history) if history.timed else quote for quote in first)
+    return Result(INVALID, shown[0].sentence, data, headline=first[0].sentence, quotes=shown)
+
+
+def _with_time(quote: Quote, history: History) -> Quote:
+    when = f" at {show(quote.time)}" if quote.time else " while the nodes started"
+    faults = fault_words(bands(history), quote.time, quote.time, node=quote.node)
+    return replace(quote, sentence=quote.sentence + when + faults)

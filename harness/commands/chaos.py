@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.run import said
 from weaklink.harness.clock import SECOND, Nanos, show
 from weaklink.harness.commands import failures, junit, load, words
 from weaklink.harness.commands.attempt import Hands, attempt, outcome_of, patience
@@ -143,6 +144,7 @@ class _Campaign:
         self._to_shrink: list[RunResult] = []
         self._shrinking = 0.0  # seconds set aside for it so far
         self._situations: dict[Situation, int] = {}  # the number of the run that first was in it
+        self._reached: dict[str, str] = {}  # how far any run got with each assertion
 
     def run(
         self,
@@ -203,6 +205,7 @@ class _Campaign:
         if self._outcomes:
             paragraphs += self._undecided()
             paragraphs += _met(self._situations, len(self._outcomes))
+            paragraphs += words.never_seen([self._reached])
             words.say_all(self._outcomes, paragraphs)
 
     def _excused(self) -> tuple[int, ...]:
@@ -266,7 +269,8 @@ class _Campaign:
         self._under_way.pop(piece.command, None)
         for situation in outcome.situations:
             self._situations.setdefault(situation, len(self._outcomes))
-        outcome = replace(outcome, situations=frozenset())
+        said.add(self._reached, outcome.reached)
+        outcome = replace(outcome, situations=frozenset(), reached={})
         self._outcomes.append(outcome)
         if piece.earlier:
             self._retried.setdefault(piece.earlier, []).append(outcome)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.build import system_name
 from weaklink.harness.commands.load import program, replay
 from weaklink.harness.commands.terminal import say
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, quoted
 from weaklink.harness.outcome import (
     EXIT_BROKEN,
     EXIT_OK,
@@ -30,7 +30,8 @@ from weaklink.harness.report.notes import (
     is_stopped,
     planted,
 )
-from weaklink.harness.report.words import clean, several
+from weaklink.harness.report.words import clean, several, visible
+from weaklink.harness.store import BRIEF
 
 LINEARIZABLE = {
     VALID: "linearizable",
@@ -65,6 +66,7 @@ _TOLD = {  # always, and in these words
     "transactions": TRANSACTIONS,
     "bounded-staleness": STALENESS,
 }
+NAMED = 10  # assertions that were never seen
 _COLOURS = {EXIT_OK: "green", EXIT_WRONG: "red", EXIT_UNKNOWN: "yellow", EXIT_BROKEN: "magenta"}
 
 
@@ -139,6 +141,7 @@ def reasons(results: Mapping[str, Judged]) -> list[str]:
         if text and judgement.verdict != VALID:
             more = len(judgement.anomalies) - 1
             texts.append(f"{name}: {clean(text)}" + (f" ({more} more)" if more > 0 else ""))
+            texts += [f"  {visible(line)}" for line in quoted(judgement.quotes, judgement.cause)]
         stated = judgement.data.get("statement")
         if stated and "strongest" not in judgement.data:
             texts.append(f"{name}: {stated}")
@@ -157,7 +160,21 @@ def _files(folder: Path | None) -> list[tuple[str, Path | str]]:
     pictures: list[tuple[str, Path | str]] = [("picture", picture)] if picture else []
     report = folder / "report.html"
     drawn = report if report.is_file() else f"is drawn by: {program()} report {folder}"
+    pictures += [("brief", folder / BRIEF)] if (folder / BRIEF).is_file() else []
     return [*pictures, ("report", drawn), ("folder", folder)]
+
+
+def never_seen(runs: Iterable[Mapping[str, str]]) -> list[str]:
+    """The nodes' assertions that none of these runs saw true, or reached; each run is given as its
+    `reached`."""
+    from weaklink.checker.run.said import unseen
+
+    lines = []
+    for state, messages in unseen(runs).items():
+        named = "; ".join(f'"{clean(message)}"' for message in messages[:NAMED])
+        more = f"; and {len(messages) - NAMED:,} more" * (len(messages) > NAMED)
+        lines.append(f"{several(len(messages), 'assertion')} {state} in any run: {named}{more}")
+    return lines
 
 
 def say_run(outcome: RunResult, plan: Plan) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
@@ -146,13 +146,23 @@ class Anomaly(Struct, frozen=True):
 
 class Quote(Struct, frozen=True):
     """Something that a node said, and that shows a bug. `kind` is what this failure is called in
-    every run, `sentence` says it of this one, and `lines` are to be shown below it as they are."""
+    every run, `sentence` says it of this one, with its time, and `lines` are to be shown below it as
+    they are."""
 
     kind: str
     sentence: str
     node: str
     time: Nanos
     lines: tuple[str, ...] = ()
+
+
+def quoted(quotes: Sequence[Quote], cause: str | None) -> list[str]:
+    """The lines that show these quotes below a cause, which may be the sentence of one."""
+    return [
+        line
+        for quote in quotes
+        for line in (*[f"also: {quote.sentence}"] * (quote.sentence != cause), *quote.lines)
+    ]
 
 
 class Result(Struct, frozen=True):

@@ -408,7 +408,9 @@ class Cluster:
 
     def _heard(self, member: Member, note: control.FromNode) -> None:
         if isinstance(note, control.RoleNote):
-            self.roles.note(member.name, {"role": note.role, "epoch": note.epoch, "group": note.group})
+            self.roles.note(
+                member.name, {"role": note.role, "epoch": note.epoch, "group": note.group}
+            )
         elif isinstance(note, control.StateNote):
             self.roles.begins(member.name, note.state)
         elif isinstance(note, control.MembersNote):

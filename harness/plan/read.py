@@ -19,7 +19,16 @@ from weaklink.harness.clock import duration
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.cost import Costs
 from weaklink.harness.error import PlanError, UserError, nearest
-from weaklink.harness.plan.model import ALONE, OPERATIONS, PROGRAM, SERVICES, Logs, Named, Plan, Require
+from weaklink.harness.plan.model import (
+    ALONE,
+    OPERATIONS,
+    PROGRAM,
+    SERVICES,
+    Logs,
+    Named,
+    Plan,
+    Require,
+)
 from weaklink.harness.plan.tree import (
     Mistake,
     Override,

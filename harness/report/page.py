@@ -25,7 +25,7 @@ from weaklink.harness.report.lanes import observed, observed_counts
 from weaklink.harness.report.notes import INVARIANTS, cause_in, follows, is_stopped, planted
 from weaklink.harness.report.panels import bands, events
 from weaklink.harness.report.words import at_time, clean, show_value, visible
-from weaklink.harness.store import write_whole
+from weaklink.harness.store import BRIEF, write_whole
 from weaklink.harness.unavailability import stalls
 
 if TYPE_CHECKING:
@@ -37,6 +37,7 @@ MAX_FAULTS = 300
 MAX_GAPS = 4  # kinds of operation, in a fault's row
 # Checkers that judge the run itself; the headline is about the others, unless these go wrong.
 HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence")
+HOUSEKEEPING += ("roles", "logs", "assertions")
 _SAY = {
     ("linearizable", VALID): "linearizable",
     ("linearizable", INVALID): "not linearizable",
@@ -248,6 +249,7 @@ def write(
         planted=[clean(line) for line in planted(plan, {row.name: row for row in rows})],
         facts=[*facts, *_facts(plan, history)],
         command=command,
+        has_brief=(folder / BRIEF).is_file(),
         anomalies=[
             {
                 "title": a.title,
@@ -258,6 +260,7 @@ def write(
             }
             for i, a in enumerate(anomalies)
         ],
+        quotes=[said for one in judged.values() for said in one.quotes],
         checkers=rows,
         faults=[_fault(event, waits) for event in faults[:MAX_FAULTS]],
         recovered=recovered(judged),

@@ -42,6 +42,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.clock import MS, SECOND, interval
 from weaklink.harness.contracts.database import (
+    GO_BUGS,
     Client,
     Database,
     Launch,
@@ -95,7 +96,8 @@ class Etcd(Database):
     clockless = "it is written in Go, and asks the kernel itself for the time"
     library = Library("httpx", "httpx")
     ports: Mapping[str, int] = {"client": 2379, "peer": 2380}
-    dumps = True
+    dumps = has_terms = True
+    never_logs = (*GO_BUGS, "data inconsistency", "conflict with committed entry")
     backs_up = True
     tools = (Needed("etcdctl", pypi=DISTRO),)
 

@@ -32,6 +32,9 @@ T = TypeVar("T")
 KILLED = -9  # how a process is taken to have ended whose host is out of reach: its agent kills it
 START_LIMIT = 60.0  # seconds for an agent to begin; a busy machine takes ten for a Python to import
 READINGS = 8  # of the other clock; the quickest counts
+FOLLOW_EVERY = 0.2  # seconds between fetches of what nodes write, which gives it its time
+SAID = ("*/node.log", f"*/{assertion.FILES}")
+ALL = ("**/*.log", SAID[1])
 
 
 class RemoteRunning:
@@ -108,9 +111,6 @@ class _Feeding(asyncio.Transport):
     def close(self) -> None:
         """Close the pipe there."""
         self._agent.tell(agent_protocol.Hang(self._number))
-FOLLOW_EVERY = 0.2  # seconds between fetches of what nodes write, which gives it its time
-SAID = ("*/node.log", f"*/{assertion.FILES}")
-ALL = ("**/*.log", SAID[1])
 
 
 class SshHost:
@@ -187,19 +187,19 @@ class SshHost:
         """Have this run there at the end, however that comes."""
         self._agent.tell(agent_protocol.Undo(tuple(command)))
 
-    async def fetch(self, *, all: bool) -> None:
-        """Bring `all` logs there into the run's folder, or only what nodes have added to their own
-        since the last time. Raises WorldError."""
+    async def fetch(self, *, only_news: bool = False) -> None:
+        """Bring all logs there into the run's folder; with `only_news`, what nodes have added to
+        their own since the last time. Raises WorldError."""
         if not self._opened or self._agent.gone:
             return
-        for path, size in await self.call(files.logs, self._there, *(ALL if all else SAID)):
+        for path, size in await self.call(files.logs, self._there, *(SAID if only_news else ALL)):
             where = PurePosixPath(path)
             if where.is_absolute() or ".." in where.parts:
                 continue
             if len(where.parts) == 1:  # the agent's own
                 where = PurePosixPath(f"{where.stem}-{self._remote.host}{where.suffix}")
             if size:
-                await self._copy(path, size, self._folder / where, anew=all)
+                await self._copy(path, size, self._folder / where, anew=not only_news)
 
     async def close(self) -> None:
         """End all processes on this host."""
@@ -356,7 +356,7 @@ class SshHosts:
         """Fetch what nodes have written to their logs and of their assertions. A host that is lost
         says so elsewhere."""
         async with self._fetching:
-            fetches = [host.fetch(all=False) for host in self._all]
+            fetches = [host.fetch(only_news=True) for host in self._all]
             await asyncio.gather(*fetches, return_exceptions=True)
 
     async def close(self) -> None:
@@ -374,5 +374,5 @@ class SshHosts:
 
 async def _let_go(host: SshHost) -> None:
     with suppress(WorldError):  # it was lost in the middle of it, and is told as that
-        await host.fetch(all=True)
+        await host.fetch()
     await host.close()
