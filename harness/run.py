@@ -59,8 +59,8 @@ LATE = ("failures", "wrong")  # what is kept of simulated runs is known when the
 
 class Recorder:
     """Where the interpreter's ops go: into memory, into the run's folder if there is one, and to
-    who judges them while the run goes on. Errors and what nodes wrote, which may be anybody's words,
-    are without the values of the plan's variables: these may be secrets."""
+    who judges them while the run goes on. Errors and what nodes wrote, which may be anybody's
+    words, are without the values of the plan's variables: these may be secrets."""
 
     def __init__(
         self,

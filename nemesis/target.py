@@ -180,8 +180,8 @@ def nobody(target: Any) -> str:
 
 def _holders(role: str, view: View) -> Sequence[NodeId]:
     """The nodes that have a role now. A follower is any replica that is up and does not lead; a
-    manager is one that manages, or else any. Where several services have the role, it is that of the
-    service whose nodes these are."""
+    manager is one that manages, or else any. Where several services have the role, it is that of
+    the service whose nodes these are."""
     if role == "follower":
         leading = set(view.with_role("leader"))
         return [n for n in view.nodes if n in view.up and n not in leading]

@@ -71,7 +71,7 @@ class Roles:
     name = ROLES
 
     def check(self, history: History, budget: Budget) -> Result:
-        """Invalid with each term that had a second leader."""
+        """Invalid with the first term that had a second leader."""
         forgets = [
             (event.asked, history.end if event.done is None else event.done)
             for event in events(history)
@@ -84,8 +84,8 @@ class Roles:
                 _, term, group = role_of(op) or ("", 0, 0)
                 terms.setdefault((age, group, term), {}).setdefault(str(op.node), op)
         twice = [(term, [*ops.values()]) for (_, _, term), ops in terms.items() if len(ops) > 1]
-        quotes = [_two_leaders(history, term, *ops[:2]) for term, ops in twice]
-        return _result(history, quotes, {"terms": len(terms)})
+        quotes = [_two_leaders(history, term, *ops[:2]) for term, ops in twice[:1]]
+        return _result(history, quotes, {"terms": len(terms), "with_two_leaders": len(twice)})
 
 
 def _claims(history: History) -> list[Op]:
@@ -130,8 +130,7 @@ class Logs:
     name = LOGS
 
     def check(self, history: History, budget: Budget) -> Result:
-        """Invalid with the first match of each pattern in each log; unknown where a log could not
-        be read."""
+        """Invalid with the first match of each pattern; unknown where a log could not be read."""
         lines = history.watched(LOGGED)
         quotes = [_logged(str(op.node), match) for op, match in _values(lines, _Match)]
         return _result(history, quotes, {}, lines)
@@ -166,7 +165,7 @@ class Assertions:
     name = ASSERTIONS
 
     def check(self, history: History, budget: Budget) -> Result:
-        """Invalid with each assertion that failed, on each node."""
+        """Invalid with the first failure of each assertion."""
         lines = history.watched(ASSERTION)
         said = _values(lines, _Asserted)
         quotes = [_failed(str(op.node), one) for op, one in said if one.has_failed]
@@ -230,18 +229,21 @@ def _result(
 ) -> Result:
     """Invalid with the first of each kind of these quotes; else unknown where one of the `lines`
     says that something could not be read."""
-    kinds: dict[str, Quote] = {}
+    kinds: dict[str, list[Quote]] = {}
     for quote in sorted(quotes, key=lambda quote: quote.time):
-        kinds.setdefault(quote.kind, quote)
+        kinds.setdefault(quote.kind, []).append(quote)
     if not kinds:
         unread = next((str(op.error) for op in lines if op.error is not UNSET), None)
         return Result(UNKNOWN if unread else VALID, unread, data)
-    first = [*kinds.values()][:MOST]
-    shown = tuple(_with_time(quote, history) if history.timed else quote for quote in first)
-    return Result(INVALID, shown[0].sentence, data, headline=first[0].sentence, quotes=shown)
+    alike = [*kinds.values()][:MOST]
+    shown = tuple(_in_full(history, *quotes) for quotes in alike)
+    return Result(INVALID, shown[0].sentence, data, headline=alike[0][0].sentence, quotes=shown)
 
 
-def _with_time(quote: Quote, history: History) -> Quote:
+def _in_full(history: History, quote: Quote, *later: Quote) -> Quote:
+    """A quote with its time, the fault in force then, and the other nodes that said the same."""
     when = f" at {show(quote.time)}" if quote.time else " while the nodes started"
-    faults = fault_words(bands(history), quote.time, quote.time, node=quote.node)
-    return replace(quote, sentence=quote.sentence + when + faults)
+    when += fault_words(bands(history), quote.time, quote.time, node=quote.node)
+    others = [f"the same on {', '.join(one.node for one in later)}"] * bool(later)
+    sentence = quote.sentence + when * history.timed
+    return replace(quote, sentence=sentence, lines=(*quote.lines, *others))

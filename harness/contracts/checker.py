@@ -146,8 +146,8 @@ class Anomaly(Struct, frozen=True):
 
 class Quote(Struct, frozen=True):
     """Something that a node said, and that shows a bug. `kind` is what this failure is called in
-    every run, `sentence` says it of this one, with its time, and `lines` are to be shown below it as
-    they are."""
+    every run, `sentence` says it of this one, with its time, and `lines` are to be shown below it
+    as they are."""
 
     kind: str
     sentence: str

@@ -1,0 +1,18 @@
+title: A store in Go keeps its own assertions while it is killed
+system:
+  command: ["${JOURNAL:-./journal}", -listen, "{address}:{client}", -data, "{data}", "-bug=${BUG:-false}"]
+  client:
+    http:
+      read: {get: "/{key}", missing: 404}
+      write: {put: "/{key}", text: "{value}"}
+  logs: {never: ["^panic:"]}
+driver: live
+nodes: 1
+workload: {name: register, keys: 3}
+nemesis:
+  - {fault: kill, at: 1s, for: 200ms, every: 1500ms}
+time_limit: 4s
+recovery: 500ms
+rate: 50
+concurrency: 3
+require: {during_faults: 0}    # its only node is down

@@ -1,0 +1,86 @@
+// A store of one node that keeps a journal, with assertions of Antithesis' SDK.
+// With -bug it numbers its records from 1 again after a restart, which no client can see.
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"flag"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"sync"
+
+	"github.com/antithesishq/antithesis-sdk-go/assert"
+)
+
+type record struct {
+	Number     int
+	Key, Value string
+}
+
+var (
+	lock    sync.Mutex
+	journal *os.File
+	last    int
+	values  = map[string]string{}
+)
+
+// replay reads the journal, and returns how many bytes of it are whole records.
+func replay(data []byte) int64 {
+	whole := bytes.LastIndexByte(data, '\n') + 1
+	assert.Sometimes(whole < len(data), "a torn record is dropped", nil)
+	records := json.NewDecoder(bytes.NewReader(data[:whole]))
+	for r := (record{}); records.Decode(&r) == nil; {
+		details := map[string]any{"number": r.Number, "before": last}
+		assert.Always(r.Number > last, "records are numbered in order", details)
+		last, values[r.Key] = r.Number, r.Value
+	}
+	assert.Sometimes(last > 0, "a node starts from its journal", nil)
+	return int64(whole)
+}
+
+func serve(w http.ResponseWriter, request *http.Request) {
+	body, err := io.ReadAll(request.Body)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	lock.Lock()
+	defer lock.Unlock()
+	key := request.URL.Path
+	if request.Method == http.MethodPut {
+		last++
+		check(json.NewEncoder(journal).Encode(record{last, key, string(body)}))
+		check(journal.Sync())
+		values[key] = string(body)
+	} else if value, ok := values[key]; ok {
+		io.WriteString(w, value)
+	} else {
+		http.NotFound(w, request)
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Panic(err)
+	}
+}
+
+func main() {
+	listen, data := flag.String("listen", "", "address:port"), flag.String("data", ".", "a folder")
+	bug := flag.Bool("bug", false, "forget the last number at a restart")
+	flag.Parse()
+	var err error
+	journal, err = os.OpenFile(*data+"/journal", os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
+	check(err)
+	stored, err := io.ReadAll(journal)
+	check(err)
+	check(journal.Truncate(replay(stored)))
+	if *bug {
+		last = 0
+	}
+	log.Printf("serving after record %d", last)
+	check(http.ListenAndServe(*listen, http.HandlerFunc(serve)))
+}
