@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from msgspec import Struct
@@ -21,6 +22,8 @@ FILES = "assertions-*.jsonl"  # in a node's folder; one for each start, since so
 
 ALWAYS, ALWAYS_OR_UNREACHABLE = "always", "always_or_unreachable"
 SOMETIMES, REACHABLE, UNREACHABLE = "sometimes", "reachable", "unreachable"
+# How far a run got with an assertion, best first.
+SEEN, NEVER_TRUE, NEVER_REACHED = "seen", "never true", "never reached"
 _KINDS = {  # by the SDKs' `assert_type` and `must_hit`
     ("always", True): ALWAYS,
     ("always", False): ALWAYS_OR_UNREACHABLE,
@@ -77,6 +80,29 @@ def assertion_in(line: str) -> Assertion | None:
     if "antithesis_assert" in line and _FALSE.search(line) and not _HARMLESS.search(line):
         raise ValueError(_text(line))
     return None
+
+
+def add(states: dict[str, str], more: Mapping[str, str]) -> None:
+    """Add how far another run got with each assertion; both are by their messages."""
+    order = SEEN, NEVER_TRUE, NEVER_REACHED
+    for message, state in more.items():
+        states[message] = min(state, states.get(message, state), key=order.index)
+
+
+def unseen(runs: Iterable[Mapping[str, str]]) -> dict[str, list[str]]:
+    """The assertions that none of these runs has seen, by NEVER_TRUE and NEVER_REACHED.
+
+    >>> unseen([{"a": NEVER_TRUE, "b": NEVER_REACHED}, {"a": SEEN, "b": NEVER_TRUE}])
+    {'never true': ['b']}
+    """
+    states: dict[str, str] = {}
+    for run in runs:
+        add(states, run)
+    found = {
+        wanted: sorted(message for message, state in states.items() if state == wanted)
+        for wanted in (NEVER_TRUE, NEVER_REACHED)
+    }
+    return {state: messages for state, messages in found.items() if messages}
 
 
 def _assertion(said: dict[str, Any]) -> Assertion | None:

@@ -16,9 +16,14 @@ from msgspec.structs import replace
 
 from weaklink.harness.assertion import (
     ALWAYS_OR_UNREACHABLE,
+    NEVER_REACHED,
+    NEVER_TRUE,
+    SEEN,
     SOMETIMES,
     UNREACHABLE,
     Assertion,
+    add,
+    unseen,
 )
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import (
@@ -42,7 +47,6 @@ NOTHING = {  # why one of them had nothing to judge
     LOGS: "no line is forbidden: say which with `logs: {never: [...]}`",
     ASSERTIONS: "no node wrote an assertion",
 }
-SEEN, NEVER_TRUE, NEVER_REACHED = "seen", "never true", "never reached"  # best first
 MOST = 20  # quotes of one checker
 
 
@@ -190,29 +194,6 @@ def reached(history: History) -> dict[str, str]:
             state = NEVER_TRUE if one.kind == SOMETIMES and not one.holds else SEEN
             add(states, {one.message: NEVER_REACHED if one.holds is None else state})
     return states
-
-
-def add(states: dict[str, str], more: Mapping[str, str]) -> None:
-    """Add what another run has `reached`."""
-    order = SEEN, NEVER_TRUE, NEVER_REACHED
-    for message, state in more.items():
-        states[message] = min(state, states.get(message, state), key=order.index)
-
-
-def unseen(runs: Iterable[Mapping[str, str]]) -> dict[str, list[str]]:
-    """The assertions that none of these runs has seen, by NEVER_TRUE and NEVER_REACHED.
-
-    >>> unseen([{"a": NEVER_TRUE, "b": NEVER_REACHED}, {"a": SEEN, "b": NEVER_TRUE}])
-    {'never true': ['b']}
-    """
-    states: dict[str, str] = {}
-    for run in runs:
-        add(states, run)
-    found = {
-        wanted: sorted(message for message, state in states.items() if state == wanted)
-        for wanted in (NEVER_TRUE, NEVER_REACHED)
-    }
-    return {state: messages for state, messages in found.items() if messages}
 
 
 def _values(lines: Iterable[Op], type: type[T]) -> list[tuple[Op, T]]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.assertion import unseen
 from weaklink.harness.build import system_name
 from weaklink.harness.commands.load import program, replay
 from weaklink.harness.commands.terminal import say
@@ -167,8 +168,6 @@ def _files(folder: Path | None) -> list[tuple[str, Path | str]]:
 def never_seen(runs: Iterable[Mapping[str, str]]) -> list[str]:
     """The nodes' assertions that none of these runs saw true, or reached; each run is given as its
     `reached`."""
-    from weaklink.checker.run.said import unseen
-
     lines = []
     for state, messages in unseen(runs).items():
         named = "; ".join(f'"{clean(message)}"' for message in messages[:NAMED])

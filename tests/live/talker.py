@@ -40,7 +40,7 @@ class Handler(BaseHTTPRequestHandler):
 sometimes(False, "pigs fly", {})
 sometimes(is_again, "a node restarts", {})
 always(not (is_again and mood == "broken"), "a node starts once", {"node": node})
-print("before", flush=True)
+sys.stderr.write("before\n")
 if is_again and mood == "broken":
-    print("data inconsistency\nafter", flush=True)
+    sys.stderr.write("data inconsistency\nafter\n")
 ThreadingHTTPServer((host, int(port)), Handler).serve_forever()
