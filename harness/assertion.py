@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, Literal, get_args
 
 from msgspec import Struct
 
@@ -23,7 +23,9 @@ FILES = "assertions-*.jsonl"  # in a node's folder; one for each start, since so
 ALWAYS, ALWAYS_OR_UNREACHABLE = "always", "always_or_unreachable"
 SOMETIMES, REACHABLE, UNREACHABLE = "sometimes", "reachable", "unreachable"
 # How far a run got with an assertion, best first.
-SEEN, NEVER_TRUE, NEVER_REACHED = "seen", "never true", "never reached"
+Reached = Literal["seen", "never true", "never reached"]
+ORDER: tuple[Reached, ...] = get_args(Reached)
+SEEN, NEVER_TRUE, NEVER_REACHED = ORDER
 _KINDS = {  # by the SDKs' `assert_type` and `must_hit`
     ("always", True): ALWAYS,
     ("always", False): ALWAYS_OR_UNREACHABLE,
@@ -82,26 +84,21 @@ def assertion_in(line: str) -> Assertion | None:
     return None
 
 
-def add(states: dict[str, str], more: Mapping[str, str]) -> None:
+def add(states: dict[str, Reached], more: Mapping[str, Reached]) -> None:
     """Add how far another run got with each assertion; both are by their messages."""
-    order = SEEN, NEVER_TRUE, NEVER_REACHED
     for message, state in more.items():
-        states[message] = min(state, states.get(message, state), key=order.index)
+        states[message] = min(state, states.get(message, state), key=ORDER.index)
 
 
-def unseen(runs: Iterable[Mapping[str, str]]) -> dict[str, list[str]]:
-    """The assertions that none of these runs has seen, by NEVER_TRUE and NEVER_REACHED.
+def unseen(states: Mapping[str, Reached]) -> dict[str, list[str]]:
+    """The messages of the assertions that were never true, and of those never reached.
 
-    >>> unseen([{"a": NEVER_TRUE, "b": NEVER_REACHED}, {"a": SEEN, "b": NEVER_TRUE}])
+    >>> unseen({"a": SEEN, "b": NEVER_TRUE})
     {'never true': ['b']}
     """
-    states: dict[str, str] = {}
-    for run in runs:
-        add(states, run)
-    found = {
-        wanted: sorted(message for message, state in states.items() if state == wanted)
-        for wanted in (NEVER_TRUE, NEVER_REACHED)
-    }
+    found: dict[str, list[str]] = {NEVER_TRUE: [], NEVER_REACHED: []}
+    for message, state in sorted(states.items()):
+        found.get(state, []).append(message)
     return {state: messages for state, messages in found.items() if messages}
 
 

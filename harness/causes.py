@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from weaklink.harness import nights
+from weaklink.harness.assertion import unseen
 from weaklink.harness.error import UserError
 from weaklink.harness.nights import Kept, Seen, Tally
 from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
@@ -99,11 +100,13 @@ class Cause(Struct, frozen=True):
 
 class Morning(Struct, frozen=True):
     """The `causes` in the order of STATES, the frequent first; the `nights`, oldest first; and the
-    `runs` that have a folder, oldest first."""
+    `runs` that have a folder, oldest first. `unseen` are the nodes' assertions that the last night
+    never saw true, or never reached."""
 
     causes: tuple[Cause, ...]
     nights: tuple[Night, ...]
     runs: tuple[Kept, ...]
+    unseen: dict[str, list[str]] = {}
 
 
 def morning(results: Path, program: str = "weaklink", unsaved: Tally | None = None) -> Morning:
@@ -124,7 +127,8 @@ def morning(results: Path, program: str = "weaklink", unsaved: Tally | None = No
     }
     causes = [_cause(name, tallies, known.get(name, Failure()), folders, program) for name in names]
     causes.sort(key=lambda c: (STATES.index(c.state), c.exit != EXIT_WRONG, -c.runs, c.name))
-    return Morning(tuple(causes), tuple(map(_night, tallies)), tuple(runs))
+    never = unseen(tallies[-1].reached) if tallies else {}
+    return Morning(tuple(causes), tuple(map(_night, tallies)), tuple(runs), never)
 
 
 def day(moment: datetime) -> str:

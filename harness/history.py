@@ -142,16 +142,14 @@ class History:
 
     def watched(self, f: str) -> list[Op]:
         """The lines of this f that complete nothing (harness.op.seen), in order."""
-        if self.sheet is None:
-            return [op for op in self._unpaired if op.f == f and op.process == WATCH]
-        if f not in self.sheet.fs:
-            return []
-        places = ((self.sheet.f == self.sheet.fs.index(f)) & (self.sheet.process < 0)).nonzero()[0]
-        return [op for i in places.tolist() if (op := self.ops[i]).process == WATCH]
+        return [op for op in self._watched if op.f == f]
 
     @cached_property
-    def _unpaired(self) -> list[Op]:
-        return [self.ops[i] for i, j in enumerate(self.partner) if j < 0]
+    def _watched(self) -> list[Op]:
+        if self.sheet is not None:
+            return [op for op in self.sheet.others.values() if op.process == WATCH]
+        unpaired = (self.ops[i] for i, j in enumerate(self.partner) if j < 0)
+        return [op for op in unpaired if op.process == WATCH]
 
     @cached_property
     def time(self) -> np.ndarray[Any, np.dtype[np.int64]]:

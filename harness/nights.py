@@ -18,6 +18,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.harness.assertion import Reached, add
 from weaklink.harness.error import UserError
 from weaklink.harness.outcome import EXIT_OK, Judged, RunResult, headline
 from weaklink.harness.store import HISTORY, PLAN, RESULTS, decoded
@@ -53,6 +54,7 @@ class Kept(Struct):
     headline: str = ""
     results: dict[str, Judged] = {}
     notes: list[str] = []
+    reached: dict[str, Reached] = {}
     folder: str = ""
     began: datetime = datetime.min
     trouble: str = ""
@@ -77,7 +79,8 @@ class Tally(Struct, omit_defaults=True):
     """What came of a campaign, of one run, or of a night. `exits` counts runs by exit code, and
     `passed` those that passed by their setting. `retried` has the exit codes of the runs of
     examples, by the failure that they showed before. `campaigns` is the command with its shard,
-    "chaos 2/4", and `folders` are the runs that it left."""
+    "chaos 2/4", and `folders` are the runs that it left. `reached` says how far any run got with
+    each of the nodes' assertions."""
 
     began: Moment
     ended: Moment
@@ -87,11 +90,13 @@ class Tally(Struct, omit_defaults=True):
     retried: dict[str, list[int]] = {}
     campaigns: list[str] = []
     folders: list[str] = []
+    reached: dict[str, Reached] = {}
 
     def count(self, run: RunResult | Kept, began: datetime, folder: str, failure: str) -> None:
         """Count a run, which shows this `failure`, or none."""
         self.began = min(self.began, began)  # the clocks of a cluster differ
         self.exits[run.exit] = self.exits.get(run.exit, 0) + 1
+        add(self.reached, run.reached)
         settings = {} if is_again(run.command) else {setting(run): 1}
         for name in settings:
             self.passed[name] = self.passed.get(name, 0) + (run.exit == EXIT_OK)
@@ -178,6 +183,7 @@ def _sum(parts: Sequence[Tally]) -> Tally:
     for part in parts:
         exits.update(part.exits)
         passed.update(part.passed)
+        add(night.reached, part.reached)
         night.campaigns += part.campaigns
         for name, seen in part.seen.items():
             night.seen[name] = _both(night.seen[name], seen) if name in night.seen else seen

@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
+from weaklink.harness.assertion import Reached
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Quote, Result
 from weaklink.harness.reason import reason
 from weaklink.harness.situations import Situation
@@ -83,7 +84,7 @@ class RunResult(Struct, frozen=True):
     notes: tuple[str, ...] = ()
     stopped: str | None = None
     situations: frozenset[Situation] = frozenset()
-    reached: Mapping[str, str] = {}
+    reached: Mapping[str, Reached] = {}
 
 
 def expected(name: str, expect: Mapping[str, str]) -> str:

@@ -22,6 +22,7 @@ from weaklink.harness.assertion import (
     SOMETIMES,
     UNREACHABLE,
     Assertion,
+    Reached,
     add,
     unseen,
 )
@@ -173,7 +174,7 @@ class Assertions:
         lines = history.watched(ASSERTION)
         said = _values(lines, _Asserted)
         quotes = [_failed(str(op.node), one) for op, one in said if one.has_failed]
-        data = {"assertions": len({one.message for _, one in said}), **unseen([reached(history)])}
+        data = {"assertions": len({one.message for _, one in said}), **unseen(reached(history))}
         return _result(history, quotes, data, lines)
 
 
@@ -185,10 +186,10 @@ def _failed(node: str, one: _Asserted) -> Quote:
     return Quote(f"{name} {what}", f"{name} {what} on {node}", node, one.at, tuple(lines))
 
 
-def reached(history: History) -> dict[str, str]:
+def reached(history: History) -> dict[str, Reached]:
     """How far a run got with each assertion that has to be reached, by its message: SEEN,
     NEVER_TRUE or NEVER_REACHED."""
-    states: dict[str, str] = {}
+    states: dict[str, Reached] = {}
     for _, one in _values(history.watched(ASSERTION), _Asserted):
         if one.kind not in (ALWAYS_OR_UNREACHABLE, UNREACHABLE):
             state = NEVER_TRUE if one.kind == SOMETIMES and not one.holds else SEEN

@@ -1,6 +1,6 @@
 title: A store in Go keeps its own assertions while it is killed
 system:
-  command: ["${JOURNAL:-./journal}", -listen, "{address}:{client}", -data, "{data}", "-bug=${BUG:-false}"]
+  command: [./journal, -listen, "{address}:{client}", -data, "{data}", "-bug=${BUG:-false}"]
   client:
     http:
       read: {get: "/{key}", missing: 404}

@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness import assertion, nights
+from weaklink.harness import nights
 from weaklink.harness.causes import morning
 from weaklink.harness.clock import SECOND, Nanos, show
 from weaklink.harness.commands import failures, junit, load, words
@@ -213,7 +213,7 @@ class _Campaign:
             paragraphs = failures.told(summary, self._failed, self._tally.retried)
             paragraphs += self._undecided()
             paragraphs += _met(self._situations, len(self._outcomes))
-            paragraphs += words.never_seen([self._tally.reached])
+            paragraphs += words.never_seen(self._tally.reached)
             words.say_all(self._outcomes, paragraphs)
 
     def _excused(self) -> tuple[int, ...]:
@@ -273,9 +273,8 @@ class _Campaign:
         self._under_way.pop(piece.command, None)
         for situation in outcome.situations:
             self._situations.setdefault(situation, len(self._outcomes))
-        assertion.add(self._tally.reached, outcome.reached)
-        outcome = replace(outcome, situations=frozenset(), reached={})
-        self._outcomes.append(outcome)
+        outcome = replace(outcome, situations=frozenset())
+        self._outcomes.append(replace(outcome, reached={}))  # which the tally sums up
         if piece.earlier:
             self._tally.retried.setdefault(piece.earlier, []).append(outcome.exit)
         is_failure = outcome.failure in self._failed or outcome.exit not in passing(self._keep)

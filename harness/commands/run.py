@@ -88,7 +88,7 @@ def run(
     finally:
         finish(outcomes, flags.results, report)
     if not json and len(outcomes) > 1:
-        unseen = words.never_seen(outcome.reached for outcome in outcomes)
+        unseen = words.never_seen(*(outcome.reached for outcome in outcomes))
         words.say_all(outcomes, [*_failures(outcomes), *unseen])
     return worst_across([outcome.exit for outcome in outcomes])
 

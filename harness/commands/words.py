@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from weaklink.harness.assertion import unseen
+from weaklink.harness.assertion import Reached, add, unseen
 from weaklink.harness.build import system_name
 from weaklink.harness.commands.load import program, replay
 from weaklink.harness.commands.terminal import say
@@ -165,11 +165,14 @@ def _files(folder: Path | None) -> list[tuple[str, Path | str]]:
     return [*pictures, ("report", drawn), ("folder", folder)]
 
 
-def never_seen(runs: Iterable[Mapping[str, str]]) -> list[str]:
+def never_seen(*runs: Mapping[str, Reached]) -> list[str]:
     """The nodes' assertions that none of these runs saw true, or reached; each run is given as its
     `reached`."""
+    states: dict[str, Reached] = {}
+    for run in runs:
+        add(states, run)
     lines = []
-    for state, messages in unseen(runs).items():
+    for state, messages in unseen(states).items():
         named = "; ".join(f'"{clean(message)}"' for message in messages[:NAMED])
         more = f"; and {len(messages) - NAMED:,} more" * (len(messages) > NAMED)
         lines.append(f"{several(len(messages), 'assertion')} {state} in any run: {named}{more}")

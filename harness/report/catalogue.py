@@ -79,6 +79,7 @@ def write(results: Path, program: str) -> Path:
         causes=summary.causes,
         nights=summary.nights[-NIGHTS:][::-1],
         earlier=max(0, len(summary.nights) - NIGHTS),
+        unseen=summary.unseen,
         kept=len(summary.runs),
         address=_address,
     )

@@ -130,7 +130,7 @@ def test_what_no_run_has_seen_is_told_and_fails_none() -> None:
     first = [*(asserted(kind, kind, None) for kind in kinds), asserted("sometimes", "a", False)]
     second = [asserted("sometimes", "a", True), asserted("sometimes", "sometimes", False)]
     assert judged(*first)["assertions"].verdict == "valid"
-    assert never_seen([said.reached(history(*run)) for run in (first, second)]) == [
+    assert never_seen(said.reached(history(*first)), said.reached(history(*second))) == [
         '1 assertion never true in any run: "sometimes"',
         '2 assertions never reached in any run: "always"; "reachable"',
     ]

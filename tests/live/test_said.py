@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -98,7 +97,7 @@ def journal(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_a_program_in_go_is_judged_by_its_assertions(
     bug: str, failure: str, journal: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("JOURNAL", os.fspath(journal))
+    monkeypatch.chdir(journal.parent)
     monkeypatch.setenv("BUG", bug)
     run = weaklink.run(ROOT / "docs/examples/journal.yaml", results=tmp_path)
     assert (run.failure, run.results["linearizable"].verdict) == (failure, "valid")

@@ -20,6 +20,7 @@ from tests.live.left import left_after
 from tests.live.over import Over
 from tests.live.patient import observed
 from tests.live.sshds import Sshds, run, sshds
+from tests.live.test_said import assert_is_broken, talking
 from weaklink.harness.build import load_plan
 from weaklink.harness.contracts.nemesis import Pause
 from weaklink.harness.error import WorldError
@@ -106,7 +107,11 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
     assert message.endswith(" s after it was opened; there ran n2, m2, z3") and "\n" not in message
     assert (folder / "history.jsonl").read_text().count('"type":"ok"') > 20
     logs = {p.parent.name for p in folder.rglob("node.log")}
-    assert logs >= {"n1", "n3"} and "n2" not in logs
+    assert logs >= {"n1", "n2", "n3"}  # of n2 what it had written until then
+
+
+def test_what_nodes_log_and_assert_there_is_judged_here(there: Sshds, tmp_path: Path) -> None:
+    assert_is_broken(talking("broken", tmp_path, hosts=[*there.hosts]))
 
 
 def test_host_that_falls_silent_is_lost_after_a_while(there: Sshds, tmp_path: Path) -> None:
