@@ -111,7 +111,7 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
 
 
 def test_what_nodes_log_and_assert_there_is_judged_here(there: Sshds, tmp_path: Path) -> None:
-    assert_is_broken(talking("broken", tmp_path, hosts=[*there.hosts]))
+    assert_is_broken(talking("broken", tmp_path, driver="live", hosts=[*there.hosts]))
 
 
 def test_host_that_falls_silent_is_lost_after_a_while(there: Sshds, tmp_path: Path) -> None:
