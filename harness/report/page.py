@@ -36,8 +36,8 @@ MAX_INLINE = 1_500_000  # bytes of one SVG; a bigger one is linked
 MAX_FAULTS = 300
 MAX_GAPS = 4  # kinds of operation, in a fault's row
 # Checkers that judge the run itself; the headline is about the others, unless these go wrong.
-HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence")
-HOUSEKEEPING += ("roles", "logs", "assertions")
+OF_NODES = ("roles", "logs", "assertions")
+HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence", *OF_NODES)
 _SAY = {
     ("linearizable", VALID): "linearizable",
     ("linearizable", INVALID): "not linearizable",
