@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
@@ -23,13 +25,12 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Status
-from weaklink.harness.contracts.system import everyone
 from weaklink.harness.dead_end import DeadEnd
 from weaklink.harness.error import UserError
 from weaklink.harness.history import History
 from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.lies.client import Lie
-from weaklink.harness.listener import Listener
+from weaklink.harness.listener import Listener, logged
 from weaklink.harness.op import Op
 from weaklink.harness.outcome import (
     EXIT_OK,
@@ -97,6 +98,7 @@ def run_plan(
     judges. Raises WorldError where the cluster cannot be started, and
     KeyboardInterrupt as it comes, after what was recorded is saved.
     """
+    from weaklink.checker.run import said
     from weaklink.checker.run.convergence import Convergence
 
     begun = time.monotonic()
@@ -133,6 +135,7 @@ def run_plan(
     if is_whole and not (ending.dumps or ending.unhealthy or foreign(test.setup.system)):
         has_dumps = False  # all nodes were asked
         checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
+    checkers = said.beside(checkers, history, has_patterns=_forbids_lines(test))
     checked = {**check_all(checkers, history), **_seen_by_driver(ending, has_processes)}
     notes = [] if alarm is None else [said_of(alarm, checked)]
     notes += [*ending.notes, *one_sided(history), *unread(history)]
@@ -153,7 +156,8 @@ def run_plan(
         notes.append(f"this command stood still for {missed} s ({why}): no duration includes that")
     for name, verdict in plan.expect.items():
         if name not in checked and verdict != VALID and is_whole:
-            checked[name] = Result(UNKNOWN, f"no such check is made by the {plan.driver} driver")
+            why = said.NOTHING.get(name, f"no such check is made by the {plan.driver} driver")
+            checked[name] = Result(UNKNOWN, why)
     judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
     code = worst_within([j.exit for j in judged.values()])
     passes = passing(keep)
@@ -182,6 +186,7 @@ def run_plan(
         notes=tuple(notes),
         stopped=None if alarm is None else alarm.sentence,
         situations=situations(history),
+        reached=said.reached(history),
     )
     if folder is None:
         return outcome
@@ -227,24 +232,36 @@ def _drive(
     ops: Sequence[Op],
     on_status: Callable[[Status, Sequence[Op]], None] | None,
 ) -> Ending:
-    setup = replace(test.setup, folder=folder.path if folder else None)
-    dead_end = DeadEnd() if foreign(setup.system) else None
-    listens = folder and (dead_end or test.driver.name == "live")
-    listener = Listener(steps, folder.path, everyone(setup.system)) if folder and listens else None
+    """Run the test, and end its history with what nodes wrote to their files. These need a folder,
+    also where the run keeps none."""
+    dead_end = DeadEnd() if foreign(test.setup.system) else None
+    has_processes = dead_end is not None or test.driver.name == "live"
+    path = folder.path if folder else None
+    with ExitStack() as stack:
+        if path is None and (has_processes or _forbids_lines(test)):
+            path = Path(stack.enter_context(TemporaryDirectory(prefix="weaklink-")))
+        listener = Listener(steps, path, test.logs) if path and has_processes else None
 
-    def status(now: Status) -> None:
-        if listener:
-            listener.look(now.now)
-        if dead_end:
-            dead_end.look(ops, now.now)
-        if on_status:
-            on_status(now, ops)
+        def status(now: Status) -> None:
+            if listener:
+                listener.look(now.now)
+            if dead_end:
+                dead_end.look(ops, now.now)
+            if on_status:
+                on_status(now, ops)
 
-    try:
-        return test.driver.drive(setup, listener or steps, status)
-    finally:
-        if listener:
-            listener.close()
+        try:
+            return test.driver.drive(replace(test.setup, folder=path), listener or steps, status)
+        finally:
+            lines = listener.close() if listener else []
+            if path and not listener:  # simulated cores, whose logs are written at the end
+                lines = [op for node, rule in test.logs.items() for op in logged(path, node, rule)]
+            for op in lines:
+                steps.observed(op, 0)
+
+
+def _forbids_lines(test: build.Test) -> bool:
+    return any(rule.never for rule in test.logs.values())
 
 
 def _keep_late(

@@ -180,11 +180,14 @@ def nobody(target: Any) -> str:
 
 def _holders(role: str, view: View) -> Sequence[NodeId]:
     """The nodes that have a role now. A follower is any replica that is up and does not lead; a
-    manager is one that manages, or else any."""
+    manager is one that manages, or else any. Where several services have the role, it is that of
+    the service whose nodes these are."""
     if role == "follower":
         leading = set(view.with_role("leader"))
         return [n for n in view.nodes if n in view.up and n not in leading]
-    return view.with_role(role) or (view.managers if role == "manager" else ())
+    holders = view.with_role(role)
+    own = [node for node in holders if node in view.nodes] if view.services else []
+    return own or holders or (view.managers if role == "manager" else ())
 
 
 def _count(word: str, n: int) -> int:

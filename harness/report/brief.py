@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.build import system_name
 from weaklink.harness.clock import MS, SECOND, Nanos, duration
-from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
+from weaklink.harness.contracts.checker import INVALID, Anomaly, Result, quoted
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.fault_interval import OUT, FaultInterval, bands, events, taken_out
 from weaklink.harness.history import Call, History
@@ -164,6 +164,7 @@ def write(
     found = results[check].anomalies if check in results else ()
     anomaly = found[0] if found and wrong[check].verdict == INVALID else None
     details = broke or (anomaly.sentence if anomaly else wrong[check].cause or "")
+    details = "\n".join([details, *quoted(wrong[check].quotes if wrong else (), details)])
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
     time = _time_of(anomaly, calls, details, history)
     faults, trail = bands(history), load_trail(folder)

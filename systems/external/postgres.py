@@ -63,6 +63,16 @@ class Postgres(sql.SqlDatabase):
     PostgreSQL's own, such as {synchronous_commit: off}."""
 
     name = "postgres"
+    # Not "PANIC", nor signal 6: that is how it stops when its disk is full.
+    never_logs = (
+        "was terminated by signal 11",
+        "^TRAP: ",
+        "invalid page in block",
+        "WAL contains references to invalid pages",
+        "contains unexpected zero page",
+        "missing chunk number",
+        "from before relfrozenxid",
+    )
     words = WORDS
     levels = ("read committed", "repeatable read", "serializable")
     roles = frozenset({"leader", "follower"})
