@@ -140,6 +140,17 @@ class History:
         """The nemesis's ops, invocations and completions, in order."""
         return [op for op in self.ops if op.process == "nemesis"]
 
+    def watched(self, f: str) -> list[Op]:
+        """The lines of this f that complete nothing (harness.op.seen), in order."""
+        return [op for op in self._watched if op.f == f]
+
+    @cached_property
+    def _watched(self) -> list[Op]:
+        if self.sheet is not None:
+            return [op for op in self.sheet.others.values() if op.process == WATCH]
+        unpaired = (self.ops[i] for i, j in enumerate(self.partner) if j < 0)
+        return [op for op in unpaired if op.process == WATCH]
+
     @cached_property
     def time(self) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Column: the time of each op in ns, shape (len(self),)."""

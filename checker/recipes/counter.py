@@ -42,6 +42,11 @@ from weaklink.harness.history import Call, History
 LOST = "lost update"
 BACK = "counter went back"
 TWICE = "counted twice"
+HEADLINES = {
+    LOST: "an acknowledged increment is missing from the counter",
+    BACK: "the counter went back",
+    TWICE: "the counter is higher than its increments allow",
+}
 
 
 class Count:
@@ -68,7 +73,7 @@ class Count:
             "reads": sum(is_ok(call) for call in calls if call.invoke.f == "read"),
             "total": total,
         }
-        return judged(history, violations, data, _missing(calls))
+        return judged(history, violations, HEADLINES, data, _missing(calls))
 
 
 def _missing(calls: Iterable[Call]) -> str | None:
@@ -112,8 +117,10 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
         at, after = zxid(position(a)), zxid(position(b))
         value = _value(a)
         text = (
-            f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at {at} and at "
-            f"{after}: the second was made of what had been there before the first, which is lost"
+            f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at zxid {at} and "
+            f"at zxid {after}: the second was made of what had been there before the first, which "
+            "is "
+            "lost"
         )
         forces = (
             edge(a, b, "ww", f"{at}, then {after}"),
@@ -149,8 +156,8 @@ def _is_duplicate(call: Call, other: Call) -> bool:
 def _unfit(call: Call, before: Call) -> Violation:
     at, there = zxid(position(call)), zxid(position(before))
     text = (
-        f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key} at {at}, though "
-        f"{who(before)} had {_verb(before)} {_value(before)} at {there}"
+        f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key} at zxid {at}, "
+        f"though {who(before)} had {_verb(before)} {_value(before)} at zxid {there}"
     )
     is_read = call.invoke.f == "read"
     forces = (
@@ -281,7 +288,8 @@ class Retries:
             f"{n} clients that each incremented the counter once needed {requests} requests, which "
             f"is not 2 for each try, or not from {2 * n} to {most(n)}"
         )
-        return Result(INVALID, text, data)
+        said = f"{n} increments needed an unexpected number of requests: {requests:,}"
+        return Result(INVALID, text, data, headline=said)
 
 
 def most(n: int) -> int:

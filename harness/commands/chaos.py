@@ -213,6 +213,7 @@ class _Campaign:
             paragraphs = failures.told(summary, self._failed, self._tally.retried)
             paragraphs += self._undecided()
             paragraphs += _met(self._situations, len(self._outcomes))
+            paragraphs += words.never_seen(self._tally.reached)
             words.say_all(self._outcomes, paragraphs)
 
     def _excused(self) -> tuple[int, ...]:
@@ -273,7 +274,7 @@ class _Campaign:
         for situation in outcome.situations:
             self._situations.setdefault(situation, len(self._outcomes))
         outcome = replace(outcome, situations=frozenset())
-        self._outcomes.append(outcome)
+        self._outcomes.append(replace(outcome, reached={}))  # which the tally sums up
         if piece.earlier:
             self._tally.retried.setdefault(piece.earlier, []).append(outcome.exit)
         is_failure = outcome.failure in self._failed or outcome.exit not in passing(self._keep)

@@ -6,10 +6,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.assertion import Reached, add, unseen
 from weaklink.harness.build import system_name
 from weaklink.harness.commands.load import program, replay
 from weaklink.harness.commands.terminal import say
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, quoted
 from weaklink.harness.outcome import (
     EXIT_BROKEN,
     EXIT_OK,
@@ -30,7 +31,7 @@ from weaklink.harness.report.notes import (
     is_stopped,
     planted,
 )
-from weaklink.harness.report.words import clean, several
+from weaklink.harness.report.words import clean, several, visible
 from weaklink.harness.store import BRIEF
 
 LINEARIZABLE = {
@@ -66,12 +67,13 @@ _TOLD = {  # always, and in these words
     "transactions": TRANSACTIONS,
     "bounded-staleness": STALENESS,
 }
+NAMED = 10  # assertions that were never seen
 _COLOURS = {EXIT_OK: "green", EXIT_WRONG: "red", EXIT_UNKNOWN: "yellow", EXIT_BROKEN: "magenta"}
 
 
 def paragraph(outcome: RunResult, plan: Plan) -> str:
-    """A run in a few lines: verdict, why, the picture, the report, and how to run it again. One of
-    many that came out as expected is a line."""
+    """A run in a few lines: what went wrong, the verdicts, why, the picture, the report, and how to
+    run it again. One of many that came out as expected is a line."""
     summary = verdicts(system_name(plan), outcome.results, outcome.exit)
     head = summary if summary.startswith(f"{outcome.plan}: ") else f"{outcome.plan}: {summary}"
     facts = f"{several(outcome.ops, 'operation')} in {outcome.duration_s:.1f} s"
@@ -80,6 +82,8 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     if plan.test_count > 1 and outcome.exit == EXIT_OK and not outcome.notes:
         return f"{head} ({ran})" + (f": {outcome.folder}" if outcome.folder else "")
     lines = [head, f"  {ran}"]
+    if outcome.headline and outcome.results:
+        lines[:1] = [f"{outcome.plan}: {clean(outcome.headline)}", f"  {summary}"]
     lines += [f"  {text}" for text in planted(plan, outcome.results, program())]
     lines += [f"  {text}" for text in reasons(outcome.results)]
     lines += [f"  {label:<8} {path}" for label, path in _files(outcome.folder)]
@@ -140,6 +144,7 @@ def reasons(results: Mapping[str, Judged]) -> list[str]:
         if text and judgement.verdict != VALID:
             more = len(judgement.anomalies) - 1
             texts.append(f"{name}: {clean(text)}" + (f" ({more} more)" if more > 0 else ""))
+            texts += [f"  {visible(line)}" for line in quoted(judgement.quotes, judgement.cause)]
         stated = judgement.data.get("statement")
         if stated and "strongest" not in judgement.data:
             texts.append(f"{name}: {stated}")
@@ -160,6 +165,20 @@ def _files(folder: Path | None) -> list[tuple[str, Path | str]]:
     drawn = report if report.is_file() else f"is drawn by: {program()} report {folder}"
     pictures += [("brief", folder / BRIEF)] if (folder / BRIEF).is_file() else []
     return [*pictures, ("report", drawn), ("folder", folder)]
+
+
+def never_seen(*runs: Mapping[str, Reached]) -> list[str]:
+    """The nodes' assertions that none of these runs saw true, or reached; each run is given as its
+    `reached`."""
+    states: dict[str, Reached] = {}
+    for run in runs:
+        add(states, run)
+    lines = []
+    for state, messages in unseen(states).items():
+        named = "; ".join(f'"{clean(message)}"' for message in messages[:NAMED])
+        more = f"; and {len(messages) - NAMED:,} more" * (len(messages) > NAMED)
+        lines.append(f"{several(len(messages), 'assertion')} {state} in any run: {named}{more}")
+    return lines
 
 
 def say_run(outcome: RunResult, plan: Plan) -> None:

@@ -113,7 +113,7 @@ def left_out(chosen: Chosen, whole: int) -> str:
     here = len(chosen.calls)
     if here >= whole:
         return ""
-    counted = "The strip below the lanes counts all."
+    counted = "The strip below the lanes shows the whole run."
     if here >= chosen.of:
         return f"All {here:,} operations of this key are here, of {whole:,} in all. {counted}"
     sentence = f"{here:,} of {chosen.of:,} operations are here"
@@ -140,12 +140,11 @@ def _small_print(anomaly: Anomaly, chosen: Chosen, source: Source) -> list[tuple
         facts.append(("first error at", exact(done.time)))
     size = len(anomaly.core) + anomaly.more
     last = f", of which the last {len(anomaly.core)} are shown" if anomaly.more else ""
-    facts.append(("core", f"{size:,} of {chosen.of:,} operations{last}"))
+    facts.append(("involved", f"{size:,} of {chosen.of:,} operations{last}"))
     if anomaly.verified is not None:
-        words = "yes: they contradict one another without any other"
-        facts.append(("core judged alone", words if anomaly.verified else "not decided"))
+        facts.append(("contradictory by themselves", "yes" if anomaly.verified else "not decided"))
     if anomaly.starts:
-        facts.append(("core begins as", " or ".join(clean(s) for s in anomaly.starts)))
+        facts.append(("state before them", " or ".join(clean(s) for s in anomaly.starts)))
     return facts
 
 
@@ -444,14 +443,14 @@ def neighbours(stem: str, stems: Sequence[str]) -> tuple[tuple[str, str], ...]:
     """The links of a page to the list of all, the one before and the one after it.
 
     >>> neighbours("b", ["a", "b", "c d"])
-    (('all 3', 'index.html'), ('before: a', 'a.html'), ('next: c d', 'c%20d.html'))
+    (('all 3 errors', 'index.html'), ('previous: a', 'a.html'), ('next: c d', 'c%20d.html'))
     """
     if len(stems) < 2:
         return ()
     place = stems.index(stem)
-    links = [(f"all {len(stems)}", "index.html")]
+    links = [(f"all {len(stems)} errors", "index.html")]
     if place:
-        links.append((f"before: {stems[place - 1]}", quote(f"{stems[place - 1]}.html")))
+        links.append((f"previous: {stems[place - 1]}", quote(f"{stems[place - 1]}.html")))
     if place + 1 < len(stems):
         links.append((f"next: {stems[place + 1]}", quote(f"{stems[place + 1]}.html")))
     return tuple(links)

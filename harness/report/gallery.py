@@ -9,13 +9,14 @@ from pathlib import Path
 
 from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
 from weaklink.harness.fault_interval import FaultInterval
-from weaklink.harness.history import History
+from weaklink.harness.history import Call, History
 from weaklink.harness.message_log import FILE as MESSAGES
+from weaklink.harness.outcome import capital
 from weaklink.harness.report import anomaly as picture, explorer, spacetime, trail
-from weaklink.harness.report.lanes import index_calls, observed
+from weaklink.harness.report.lanes import core_of, index_calls, observed
 from weaklink.harness.report.notes import INVARIANTS, Notes
 from weaklink.harness.report.page import Drawn, say_plainly
-from weaklink.harness.report.words import clean, file_name, show_value
+from weaklink.harness.report.words import clean, describe, file_name, show_value, who, within
 from weaklink.harness.trail import load_trail
 
 ANOMALIES = "anomalies"  # the folder
@@ -68,7 +69,8 @@ def draw(
             sent = folder / "messages.svg"
             tell = partial(spacetime.draw, sent, one, calls, faults)
             is_told = not pages and (folder / MESSAGES).exists() and notes.try_(sent.name, tell)
-            drawn = Drawn(title, drawn.sentence, ready, shown, sent if is_told else None)
+            core = tuple(_in_words(calls[i], history.timed) for i in core_of(one, calls))
+            drawn = Drawn(title, drawn.sentence, ready, shown, sent if is_told else None, core)
         pages.append(drawn)
     if len(stems) > 1:
         index = folder / ANOMALIES / "index.html"
@@ -93,6 +95,10 @@ def _invariant(
     return [Drawn(title, sentence, path)] if path.exists() else []
 
 
+def _in_words(call: Call, timed: bool) -> str:
+    return f"{describe(call)} ({who(call)}{f', {within(call)}' if timed else ''})"
+
+
 def _clear(folder: Path) -> None:
     """Remove the pictures of an earlier report on this run."""
     for path in sorted(folder.glob("*")):
@@ -103,9 +109,9 @@ def _clear(folder: Path) -> None:
 
 
 def _title(checker: str, anomaly: Anomaly) -> str:
-    words = say_plainly(checker, INVALID)
+    words = anomaly.headline or say_plainly(checker, INVALID)
     key = "" if anomaly.key is None else f" · key {show_value(anomaly.key)}"
-    return f"{words[:1].upper()}{words[1:]}{key}"
+    return capital(clean(words)) + key
 
 
 def _stems(anomalies: Sequence[Anomaly]) -> list[str]:

@@ -68,7 +68,7 @@ def test_picture_of_a_lost_order_goes_on_until_the_next_fault() -> None:
     ]
     lines = [*order(0, 1, 1, ok), *kills, answer(20, [])]
     (anomaly,) = judged(LATE, *lines).anomalies
-    assert anomaly.sentence.endswith("; kill worker1 came 3 s after the answer")
+    assert anomaly.sentence.endswith(" was acknowledged at 2 s, 3 s before kill worker1")
     start, end = window(anomaly, {0: history_of(*lines).calls[0]})
     assert start < 1 * SECOND and 5 * SECOND < end < 9 * SECOND
 
@@ -97,3 +97,11 @@ def test_function_says_what_is_wrong_with_the_whole_history() -> None:
     result = Judged("p", lambda h: f"{len(h.ops)} ops").check(history, default_budget())
     assert (result.verdict, result.cause) == ("invalid", "0 ops")
     assert Judged("p", None).check(history, default_budget()).verdict == "unknown"
+
+
+def test_headline_counts_in_the_users_own_nouns() -> None:
+    orders = [*order(0, 1, 1, ok), *order(1, 2, 1, ok), *order(2, 3, 1, info)]
+    breaks = ', which breaks "each order is there"'
+    lost, twice = (judged(LATE, *orders, answer(9, found)) for found in ([2], [1, 2, 2]))
+    assert lost.anomalies[0].headline == f"1 of 2 acknowledged orders lost{breaks}"
+    assert twice.anomalies[0].headline == f"1 of 3 orders duplicated{breaks}"

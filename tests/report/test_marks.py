@@ -108,11 +108,11 @@ def test_picture_says_what_is_wrong_and_where_in_the_systems_own_order(tmp_path:
     edge = Edge(0, 3, "zxid", "1.7 is before 1.9")
     wrong = Anomaly(
         "lost watch: ...", 0, (0, 3), (0, 3), (0, 9 * MS), (edge,), name="lost watch",
-        places=((3, "zxid 1.9"),), notes=("log 1.9: setData /a 6", "log 1.10: noop"),
+        places=((3, "zxid 1:9"),), notes=("log 1.9: setData /a 6", "log 1.10: noop"),
     )  # fmt: skip
     picture.draw(path, wrong, index_calls(h), [], observed(h.ops), title="t", png=False)
     text = path.read_text()
-    for said in ("lost watch<", "process 1 → n2 · zxid 1.9", "log 1.9: setData", "log 1.10: noop"):
+    for said in ("lost watch<", "process 1 → n2 · zxid 1:9", "log 1.9: setData", "log 1.10: noop"):
         assert said in text, said
     assert "cannot be placed" not in text
 
@@ -134,8 +134,8 @@ def test_history_without_them_has_no_legend_of_them(tmp_path: Path) -> None:
         ("exists", ["/a", False], None, "exists /a → nothing"),
         ("getData", "/a", [5, {"czxid": 1}], "getData /a → 5"),
         ("getChildren", "/a", [["b", "c"], {"czxid": 1}], 'getChildren /a → ["b", "c"]'),
-        ("lead", None, {"token": 4294967319, "requests": 4}, "lead → token 1.23"),
-        ("write", 3, [4294967319, 3], "write 3 → token 1.23"),
+        ("lead", None, {"token": 4294967319, "requests": 4}, "lead → token 1:23"),
+        ("write", 3, [4294967319, 3], "write 3 → token 1:23"),
         ("write", 3, [4294967319, 4], "write 3 → [4294967319, 4]"),
         ("resign", None, {"requests": 1}, "resign ✓"),
         ("multi", [["delete", "/a", -1]], [None], "multi (delete /a) ✓"),
