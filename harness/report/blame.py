@@ -120,7 +120,9 @@ def _against_system(name: str, anomaly: Anomaly | None) -> str:
         return "The system's answers break the promise, unless the plan asks the wrong question."
     if anomaly is not None:
         return "The answers that clients got contradict each other. No fault excuses that."
-    return f'The check "{name}" judges what the system itself did or said.'
+    if name in ("logs", "roles", "assertions"):
+        return "The nodes said so themselves."
+    return f'The check "{name}" judges what the system itself did.'
 
 
 def ruled_out(

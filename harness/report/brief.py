@@ -164,9 +164,10 @@ def write(
     found = results[check].anomalies if check in results else ()
     anomaly = found[0] if found and wrong[check].verdict == INVALID else None
     details = broke or (anomaly.sentence if anomaly else wrong[check].cause or "")
-    details = "\n".join([details, *quoted(wrong[check].quotes if wrong else (), details)])
+    quotes = wrong[check].quotes if wrong else ()
+    details = "\n".join([details, *quoted(quotes, details)])
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
-    time = _time_of(anomaly, calls, details, history)
+    time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
     faults, trail = bands(history), load_trail(folder)
     before = [fault for fault in faults if fault.start <= time]
     facts = f"{system_name(plan)}, plan {plan.name}, seed {plan.seed}, {plan.driver}"

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.build import load_plan
 from weaklink.harness.clock import MS, SECOND
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Quote, Result
 from weaklink.harness.history import History
 from weaklink.harness.op import NEMESIS, Op, seen
 from weaklink.harness.outcome import judge
@@ -87,6 +87,14 @@ def test_logs_are_those_around_the_time_that_the_cause_names(
     assert {line.text for line in told.logs if line.node == "n2"} >= {"line 2"}
     chatter = [line.time for line in told.logs if line.node == "n1"]
     assert 21 * SECOND < min(chatter) < 21.5 * SECOND < max(chatter) < 22 * SECOND
+
+
+def test_what_a_node_said_is_shown_with_the_logs_of_its_time(tmp_path: Path) -> None:
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1/node.log").write_text("".join(f"{i:14.6f} line {i}\n" for i in range(60)))
+    quote = Quote("a panic", 'n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
+    told = written(tmp_path, {"logs": Result(INVALID, quote.sentence, quotes=(quote,))})
+    assert told.details.endswith("> 21  line 20") and told.logs[-1].text == "line 21"
 
 
 def test_a_node_whose_restart_broke_the_run_is_not_down(tmp_path: Path, builder: Builder) -> None:
