@@ -342,6 +342,7 @@ def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end
             if op.process == WATCH and op.f == "role" and op.time <= end:
                 roles[op.node] = op.value if isinstance(op.value, list) else [op.value]
     during = [f for f in faults if f.start <= end and (f.end > start or not f.ended)]
+    during = [fault for fault in during if not _is_killed(fault, faults, start)]
     names = sorted(nodes, key=lambda node: (node.rstrip("0123456789"), len(node), node))
     states = []
     for node in names:
@@ -353,6 +354,13 @@ def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end
         has_term = isinstance(term, int) and term > 0
         states.append(NodeState(node, clean(str(role or "")), term if has_term else None, hits))
     return Moment(end, tuple(states), tuple(clean(fault.label) for fault in during))
+
+
+def _is_killed(pause: FaultInterval, faults: Sequence[FaultInterval], time: Nanos) -> bool:
+    """Whether this is a pause whose nodes have all been killed since, which ends it."""
+    kills = (f for f in faults if OUT.get(f.f) == "down" and pause.start < f.start <= time)
+    killed = {node for kill in kills for node in kill.nodes}
+    return pause.f == "pause" and bool(pause.nodes) and killed.issuperset(pause.nodes)
 
 
 def _errors(history: History) -> tuple[str, ...]:

@@ -97,13 +97,16 @@ def test_what_a_node_said_is_shown_with_the_logs_of_its_time(tmp_path: Path) -> 
     assert told.details.endswith("> 21  line 20") and told.logs[-1].text == "line 21"
 
 
-def test_a_node_whose_restart_broke_the_run_is_not_down(tmp_path: Path, builder: Builder) -> None:
+def test_a_node_whose_restart_broke_the_run_is_neither_down_nor_paused(
+    tmp_path: Path, builder: Builder
+) -> None:
+    builder.fault("pause", MS, {"fault": "pause", "state": "installed", "targets": ["n2"]})
     builder.fault("kill", SECOND, KILLED)
     builder._line(2 * SECOND, Op(-1, 2 * SECOND, NEMESIS, "info", "start", {"package": "kill"}))
     cause = "n2 forgot; the run was stopped there, at 2.000 s"
     told = written(tmp_path, {"invariants": Result(INVALID, cause)}, builder.history())
     assert told.moment and told.moment.nodes == (NodeState("n2", "", None, ()),)
-    assert [(fault.end, fault.proof) for fault in told.faults] == [(2 * SECOND, "killed 1")]
+    assert [(fault.end, fault.proof) for fault in told.faults[1:]] == [(2 * SECOND, "killed 1")]
 
 
 def test_a_failure_without_operations_says_which_errors_clients_got(
