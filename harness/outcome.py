@@ -164,9 +164,10 @@ def finding(name: str, judged: Judged) -> str:
         return f"{check} was expected to fail, but nothing wrong was found"
     if judged.verdict == UNKNOWN:
         return f"no verdict from {check}: {gist(judged.cause or 'it gave no reason')}"
-    if name == "invariants" and not judged.headline:
-        return f"an invariant is broken: {gist(judged.cause or '')}"
-    return _shortened(judged.headline) or gist(judged.cause or f"{check} failed")
+    said = gist(judged.cause or f"{check} failed")
+    if name == "invariants" and " ended by itself " not in said:
+        said = f"an invariant is broken: {said}"
+    return _shortened(judged.headline) or said
 
 
 def called(name: str) -> str:

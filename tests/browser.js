@@ -37,7 +37,8 @@ window.measures = (() => {
         return [...range.getClientRects()];
       });
       for (const { left, right, top, bottom, width, height } of rects) {
-        if (!width || !height) continue;
+        const isSpace = getComputedStyle(element).whiteSpace === "pre-wrap" && width < height; // at a line's end
+        if (!width || !height || isSpace) continue;
         const isUpright = element instanceof SVGElement && Math.abs(element.getCTM().b) > 0.5;
         const [x, y] = isUpright ? [width / 6, 0] : [0, height / 6]; // the space between lines
         const box = { left: left + x, right: right - x, top: top + y, bottom: bottom - y };

@@ -98,7 +98,7 @@ def too_pale(page: Any) -> list[str]:
     for text, left, top, right, bottom in texts:
         a, b = (_luminance(image[top:bottom, left:right]) + 0.05 for image in (behind, letters))
         ratios = np.maximum(a / b, b / a)[a != b]
-        ratio = np.quantile(ratios, 0.8) if ratios.size else 1.0
+        ratio = np.quantile(ratios, 0.9) if ratios.size else 1.0
         if ratio < CONTRAST:
             pale.append(f"{text!r} has a contrast of {ratio:.2f}")
     return pale

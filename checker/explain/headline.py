@@ -24,6 +24,7 @@ from weaklink.harness.history import History
 OF_REGISTERS = frozenset({*READS, *wording.WRITES, "refused"})  # operations
 REGISTERS = ("register", "cas-register", "kv", "kv-append")  # models, where nothing else is done
 LOCKS = ("mutex", "owner-mutex", "reentrant-mutex", "fenced-lock", "leased-lock")
+NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
 BOXES = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
 
 
@@ -77,7 +78,7 @@ def headline(
 ) -> str:
     """What is `wrong` with this one among the tasks of a key: "stale read: n2 returned 15 after 16
     had been written"."""
-    name, node = getattr(model, "name", ""), _node(history, wrong)
+    name, node = _name(model), _node(history, wrong)
     said = None
     if _is_register(model, tasks):
         said = _of_register(history, model, tasks, story, wrong)
@@ -95,11 +96,15 @@ def headline(
         said = f"the id {wording.value(wrong.result)} was given out twice"
     elif name == "versioned-register":
         said = _of_versions(story, wrong, node)
-    phrase = say(history, wrong)
-    f = history.ops[wrong.at].f
-    what = "transaction" if f == "txn" else f
+    f, came = history.ops[wrong.at].f, say(history, wrong).came.rstrip(",")
+    what = _a(NOUNS.get(f, f))
     through = f" through {node}" if node else ""
-    return said or f"{_a(what)}{through} {phrase.came}, which no order of the operations explains"
+    return said or f"{what}{through} {came}, though no order of the operations allows it"
+
+
+def _name(model: Any) -> str:
+    """The name of a bundled model; "" for a user's own, whose operations may mean anything."""
+    return model.name if type(model).__module__.startswith("weaklink.checker.models.") else ""
 
 
 def _a(noun: str) -> str:
@@ -116,7 +121,7 @@ def _node(history: History, task: Task) -> str:
 
 
 def _is_register(model: Any, tasks: Sequence[Task]) -> bool:
-    return getattr(model, "name", "") in REGISTERS and all(t.f in OF_REGISTERS for t in tasks)
+    return _name(model) in REGISTERS and all(t.f in OF_REGISTERS for t in tasks)
 
 
 def _seen(task: Task) -> Any:
@@ -212,7 +217,7 @@ def increments(model: Any, tasks: Sequence[Task], wrong: Task) -> tuple[int, int
     acknowledged before its call, and all that was called before its return; an increment counts
     itself. None for anything but a counter that only grows."""
     adds = [task for task in tasks if task.f == "increment"]
-    if getattr(model, "name", "") not in ("counter", "kv") or not adds:
+    if _name(model) not in ("counter", "kv") or not adds:
         return None
     is_plain = all(t.f == "read" or (t.f == "increment" and type(t.value) is int) for t in tasks)
     if not is_plain or any(t.value < 0 for t in adds) or type(wrong.result or 0) is not int:
@@ -304,7 +309,8 @@ def _of_box(box: str, tasks: Sequence[Task], story: Explanation, wrong: Task) ->
 def _of_lock(name: str, tasks: Sequence[Task], wrong: Task) -> str | None:
     is_fenced = name in ("fenced-lock", "leased-lock")
     if wrong.f == "release":
-        return None if is_fenced else "the lock was released by a client that did not hold it"
+        token_too = " with that token" if is_fenced else ""
+        return f"the lock was released by a client that did not hold it{token_too}"
     if wrong.f != "acquire":
         return None
     token = fence(wrong.result) if is_fenced else None

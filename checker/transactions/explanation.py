@@ -117,7 +117,7 @@ class Explanation:
         edges = []
         if writer != reader and flaw.name in WRITTEN:
             edges = [(Step(writer, reader, "wr"), f"{self._key(key)}: {element}")]
-        return self._drawn(flaw.name, Level(BREAKS[flaw.name]), text, edges)
+        return self._drawn(flaw.name, Level(BREAKS[flaw.name]), text, edges, [reader])
 
     def cycle(self, proof: Proof, level: Level) -> Anomaly:
         """Transactions each of which comes before the next, and the last before the first."""
@@ -132,7 +132,9 @@ class Explanation:
             clauses.append(f"and so on over {len(steps)} transactions back to T1")
         edges = [(step, self._label(step)) for step in steps[:MOST_TOLD]]
         called, meaning = self._cycle_name(steps)
-        drawn = self._drawn(called, level, "; ".join(clauses), edges, meaning)
+        told = steps[:MOST_TOLD]
+        suspects = [step.source for step in told if step.kind == "rw"] or [s.source for s in told]
+        drawn = self._drawn(called, level, "; ".join(clauses), edges, suspects, meaning)
         notes = [
             self._reason(step, because)
             for step, because in cycle[:MOST_TOLD]
@@ -185,9 +187,11 @@ class Explanation:
         level: Level,
         text: str,
         steps: Sequence[tuple[Step, str]],
+        suspects: Sequence[int],
         meaning: str = "",
     ) -> Anomaly:
-        """The transactions that were mentioned, and why each comes before which."""
+        """The transactions that were mentioned, and why each comes before which. Of the `suspects`
+        the last is marked: others may only have seen what happened."""
         edges = [
             edge(
                 self._call(step.source),
@@ -202,7 +206,9 @@ class Explanation:
         sentence = f"{named}, so not {broken.name}: {text}{self._who()}"
         ids = {*self._named, *(txn for step, _ in steps for txn in (step.source, step.target))}
         calls = sorted(map(self._call, ids), key=lambda call: (ends(call), call.invoke.index))
-        drawn = anomaly(self._history, calls[-1], calls[:-1], edges, sentence)
+        marked = max(map(self._call, suspects), key=lambda call: (ends(call), call.invoke.index))
+        others = [call for call in calls if call != marked]
+        drawn = anomaly(self._history, marked, others, edges, sentence)
         plain = called.removesuffix("-realtime").removesuffix("-process")
         return replace(drawn, kind=called, headline=HEADLINES[meaning or plain])
 

@@ -82,7 +82,7 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     if plan.test_count > 1 and outcome.exit == EXIT_OK and not outcome.notes:
         return f"{head} ({ran})" + (f": {outcome.folder}" if outcome.folder else "")
     lines = [head, f"  {ran}"]
-    if outcome.headline and outcome.results:
+    if outcome.headline:
         lines[:1] = [f"{outcome.plan}: {clean(outcome.headline)}", f"  {summary}"]
     lines += [f"  {text}" for text in planted(plan, outcome.results, program())]
     lines += [f"  {text}" for text in reasons(outcome.results)]

@@ -156,7 +156,7 @@ def _in_order(
         x = left + (right - left) * (i + 0.5) / len(columns)
         for j, node in enumerate(column):
             share = j / (count - 1) if count > 1 else 0.5
-            w = min(_node_width(calls[node]), (right - left) * (0.46 if columns[1:] else 0.6))
+            w = min(_node_width(calls[node]), (right - left) * (0.46 if columns[1:] else 0.7))
             places[node] = Box(x, middle + height * (share - 0.5), w, _NODE_HEIGHT)
     return places
 

@@ -46,6 +46,7 @@ _SAY = {
     ("zookeeper", INVALID): "less than ZooKeeper promises",
     ("zookeeper", UNKNOWN): "not known whether all that ZooKeeper promises",
 }
+PASSED = "All checks passed"
 _IDS = re.compile(r'(\bid="|href="#|url\(#)')
 
 
@@ -143,7 +144,7 @@ def summary(rows: Sequence[Verdict]) -> tuple[str, str]:
     if stopped and rows[0] not in shown:
         shown = [rows[0], *shown]  # expected, and still what the run ended with
     parts = [f"{say(r)} until then" if stopped and r.verdict == VALID else say(r) for r in shown]
-    words = "; ".join(parts) or "all checks passed"
+    words = "; ".join(parts) or PASSED
     tones = {row.tone for row in rows}
     return words[:1].upper() + words[1:], "bad" if "bad" in tones else max(tones)
 
@@ -241,14 +242,14 @@ def write(
     rows, faults = verdicts(judged), events(history)
     waits = gaps(history)
     verdict, tone = summary(rows)
-    said = clean(heading(judged))
+    said = clean(heading(judged)) or (PASSED if tone == "good" else verdict)
     page = environment().get_template("report.html.j2")
     text = page.render(
         style=Markup(style()),
         title=clean(plan.title or plan.name),
         description=plan.description.strip(),
-        headline=said or verdict,
-        summary=verdict if said else "",
+        headline=said,
+        summary=verdict if verdict != said else "",
         tone=tone,
         warning=clean(warning),
         planted=[clean(line) for line in planted(plan, {row.name: row for row in rows})],
@@ -319,7 +320,8 @@ def recovered(judged: Mapping[str, Judged]) -> list[str]:
 def _recovered(name: str, figures: Mapping[str, Any]) -> str:
     fs = [field.removesuffix("_median_ns") for field in figures if field.endswith("_median_ns")]
     words = [
-        f"{clean(f)} {show(figures[f'{f}_median_ns'])} (longest {show(figures[f'{f}_longest_ns'])})"
+        f"{clean(f)} {show(figures[f'{f}_median_ns'])}"
+        + (f" (longest {show(figures[f'{f}_longest_ns'])})" if figures["times"] > 1 else "")
         for f in sorted(fs, key=lambda f: -figures[f"{f}_median_ns"])[:MAX_GAPS]
     ]
     times = "once" if figures["times"] == 1 else f"{figures['times']} times"

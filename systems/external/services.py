@@ -271,7 +271,7 @@ class Services(Database):
         place = self.nodes.index(node)
         targets = {f: self.target(call, places, place) for f, call in self._calls.items()}
         client = CallClient(self._calls, targets, self.urls(places))
-        return HeardClient(client, frozenset(), self._texts)
+        return HeardClient(client, self.reads, self._texts)
 
     def unable(self, promise: Promise) -> Iterable[str]:
         """Why this promise's question could not be asked, if so."""

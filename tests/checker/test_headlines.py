@@ -105,7 +105,7 @@ HEADLINES = [
     (
         "set",  # from which elements may be removed: nothing simple can be said
         [("add", 1), ("remove", 1), read([1])],
-        "a read through n1 returned [1], which no order of the operations explains",
+        "a read through n1 returned [1], though no order of the operations allows it",
     ),
     ("jepsen:set", [("add", 1), ("add", 2), read([2])], "1 of 2 acknowledged elements lost"),
     (

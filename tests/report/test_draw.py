@@ -278,6 +278,6 @@ def test_page_says_in_words_how_long_each_fault_was_felt(tmp_path: Path) -> None
     judged = {"availability": judge("", Availability().check(history, Unlimited()), {})}
     assert draw(tmp_path, history, judged=judged) == []
     words = Page((tmp_path / "report.html").read_text()).words
-    assert "kill tail, once: write 712 ms (longest 712 ms)" in words
+    assert "kill tail, once: write 712 ms" in words
     assert "write 712 ms" in words[words.index("longest outage") :]
     assert "none for 712 ms" in (tmp_path / "latency.svg").read_text()

@@ -40,8 +40,8 @@ def ran(name: str, results: Path) -> tuple[Path, str]:
 def test_pages_have_no_flaws(browser: Browser, name: str, tmp_path: Path) -> None:
     folder, headline = ran(name, tmp_path)
     with browser.open(folder / "report.html") as page:
-        assert page.inner_text("h1") == (headline or "Linearizable")
-        assert page.title().startswith(headline or "Linearizable")
+        assert page.inner_text("h1") == (headline or "All checks passed")
+        assert page.title().startswith(headline or "All checks passed")
     pages = sorted(folder.glob("anomalies/*.html"))
     for path in dict.fromkeys([folder / "report.html", *pages[:1], *pages[-1:]]):
         assert browser.flaws(path) == [], path

@@ -323,3 +323,10 @@ def test_what_is_no_transaction_over_lists_is_unknown_with_its_line(
 
 def test_an_empty_history_is_strict_serializable() -> None:
     assert judge(h()).verdict == VALID
+
+
+def test_transaction_that_missed_a_write_is_marked_and_not_the_one_that_witnessed_it() -> None:
+    history = CASES["lost update that a later read shows"][2]
+    drawn = judge(history).anomalies[0]
+    assert history.ops[drawn.at].process == 1
+    assert drawn.headline.startswith("lost update: ")
