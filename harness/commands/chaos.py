@@ -162,7 +162,7 @@ class _Campaign:
         results = self._flags.results
         self._tally.campaigns = [f"{command} {hands.shard}".strip()]
         saved = failures.saved(results, plans) if self._flags.seed is None else ()
-        work = self._work(saved, iter(fresh))
+        work = self._work(saved, iter(fresh), len(plans))
         do = partial(_do, results, self._keep)
         try:
             for _, piece, came in hands.carry_out(do, work, hands.at_a_time(plans), _patience):
@@ -238,10 +238,13 @@ class _Campaign:
             f"unknown in {several(runs, 'run')}: {why}" for why, runs in causes.most_common(SHOWN)
         ]
 
-    def _work(self, saved: Iterable[Saved], fresh: Iterator[Plan]) -> Iterator[Run | Shrink]:
+    def _work(
+        self, saved: Iterable[Saved], fresh: Iterator[Plan], plans: int
+    ) -> Iterator[Run | Shrink]:
         """What to do next, as somebody is free: examples of earlier failures, in up to half of the
-        time, then at least one fresh plan. A new failure is made smaller at once, as long as that
-        takes no more than half of the time."""
+        time, then at least one fresh plan. Each of the `plans` has a run before anything is made
+        smaller, while that fits in half of what is left. From then on a new failure is made smaller
+        at once, as long as that takes no more than half of the time."""
         flags = Flags(results=self._flags.results)
         for one in saved:
             for seed in range(one.plan.seed, one.plan.seed + RETRIES):
@@ -249,11 +252,16 @@ class _Campaign:
                 if not is_late and one.name not in self._failed:
                     piece = self._to_run(replace(one.plan, seed=seed), flags)
                     yield replace(piece, earlier=one.name, is_smallest=one.is_smallest)
-        yield self._to_run(next(fresh), self._flags)
+        half = (time.monotonic() + self._end) / 2
+        for number in range(plans):
+            if number and time.monotonic() >= half:
+                break
+            yield self._to_run(next(fresh), self._flags)
         while (left := self._end - time.monotonic()) > 0:
             if self._to_shrink and self._shrinking <= (time.monotonic() - self._begun) / 2:
+                share = left / 2 / len(self._to_shrink)  # one must not take the time of all
                 failed = self._to_shrink.pop(0)
-                limit = min(SHRINKING[failed.driver], round(left / 2 * SECOND))
+                limit = min(SHRINKING[failed.driver], round(share * SECOND))
                 if limit < FIT[failed.driver] * failed.duration_s * SECOND:
                     continue
                 self._shrinking += limit / SECOND

@@ -70,6 +70,14 @@ def test_runs_that_pass_are_counted_though_they_leave_no_folder(capsys: Output) 
     assert night.passed and not Path("results/good").exists()
 
 
+def test_each_plan_is_run_before_a_failure_is_made_smaller(capsys: Output) -> None:
+    for name in "abc":
+        Path(f"{name}.yaml").write_text(PLAN.replace("8s", "1s"))
+    plans = ["split.yaml", "a.yaml", "b.yaml", "c.yaml"]
+    assert main(["chaos", *plans, "--budget", "1.5s", "--junit", "c.xml"]) == 1
+    assert len(xml.parse("c.xml").getroot().findall("testsuite")) == 4
+
+
 def test_a_campaign_in_which_all_passes_has_its_page() -> None:
     assert main(["chaos", "good.yaml", "--budget", "0s"]) == 0
     assert "<h1>Nothing failed</h1>" in Path("results/index.html").read_text()

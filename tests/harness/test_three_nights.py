@@ -9,6 +9,7 @@ from collections.abc import Collection
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
+from urllib.parse import quote
 
 import pytest
 
@@ -85,7 +86,6 @@ def test_the_page_says_which_bug_is_new_which_are_still_there_and_which_is_gone(
 ) -> None:
     draw = report.draw
     request.getfixturevalue("here")
-    monkeypatch.setattr(report, "draw", draw)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
@@ -100,6 +100,8 @@ def test_the_page_says_which_bug_is_new_which_are_still_there_and_which_is_gone(
         finally:
             sys.modules.pop("shop", None)
 
+    monkeypatch.setattr(report, "draw", draw)  # of one cause only, since that takes seconds
+    assert main(["report", str(morning(Path("results")).causes[0].folder)]) == 0
     causes = morning(Path("results")).causes
     assert len(causes) == len(BUGS), [cause.name for cause in causes]
     assert not [cause for cause in causes for bug in BUGS if bug in cause.name]
@@ -109,9 +111,10 @@ def test_the_page_says_which_bug_is_new_which_are_still_there_and_which_is_gone(
         MENDED: ["new", "gone", "gone"],
         LATE: ["", "", "new"],
     }
-    assert all(cause.picture and cause.report and cause.brief for cause in causes)
     page = Path("results/index.html").read_text()
     assert "<h1>1 new, 3 still there, 1 gone</h1>" in page
+    for path in (of[LATE].picture, of[LATE].report, of[LATE].brief):
+        assert path and f'"{quote(str(path.relative_to("results")))}"' in page
     sections = dict(re.findall(r'<section id="([\w-]+)"(.*?)</section>', page, re.DOTALL))
     assert {state: [bug for bug in BUGS if BUGS[bug] in s] for state, s in sections.items()} == {
         "new": [LATE],
