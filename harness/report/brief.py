@@ -30,6 +30,7 @@ from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report import blame
 from weaklink.harness.report.blame import Blame
 from weaklink.harness.report.lanes import core_of, index_calls, seen_in
+from weaklink.harness.report.markdown import as_block, as_code, as_text
 from weaklink.harness.report.notes import INVARIANTS, planted
 from weaklink.harness.report.page import environment, proof, style
 from weaklink.harness.report.text import why_in_order
@@ -59,9 +60,6 @@ BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node 
 WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
 _SIGNS = {"ok": "✓", "fail": "✗", "info": "?"}
 _WHEN = re.compile(r"\b(?:at|from) (\d{1,7}(?:\.\d{1,9})? m?s)\b")
-_MARKUP = re.compile(
-    r"(?P<code>(?<!`)`[^`\\]+`(?!`))|[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]"
-)
 
 
 class NodeState(Struct, frozen=True):
@@ -213,6 +211,11 @@ def tell_shrinking(folder: Path, shrinking: Shrinking) -> None:
     write_json(folder / SHRINKING, shrinking)
     if (folder / JSON).exists():
         _save(folder, decoded(folder / JSON, Brief))
+
+
+def standing_alone(folder: Path) -> str:
+    """A run's brief as Markdown that links to no file, as an issue needs it. Raises UserError."""
+    return _markdown(folder, replace(decoded(folder / JSON, Brief), picture=""), "")
 
 
 def _save(folder: Path, brief: Brief) -> None:
@@ -396,8 +399,8 @@ def _around(lines: Sequence[LogLine], time: Nanos) -> tuple[LogLine, ...]:
 
 
 def _markdown(folder: Path, brief: Brief, name: str) -> str:
-    """The brief as Markdown, whose links to other briefs lead to files of this name. Every value
-    is escaped: it may be a stranger's."""
+    """The brief as Markdown, whose links to other briefs lead to files of this name; without a
+    name it has no links."""
     shrinking, smallest, other = brief.shrinking, "", ""
     if shrinking is not None:
         is_first = shrinking.first == folder.resolve().name
@@ -406,6 +409,7 @@ def _markdown(folder: Path, brief: Brief, name: str) -> str:
     text = _template().render(
         brief=brief,
         smallest=smallest,
+        has_links=bool(name),
         other=other if other and (folder / other).is_file() else "",
         logs="\n".join(f"{at_time(one.time):>9} {one.node}: {one.text}" for one in brief.logs),
     )
@@ -415,30 +419,9 @@ def _markdown(folder: Path, brief: Brief, name: str) -> str:
 @cache
 def _template() -> Template:
     templates = environment().overlay(autoescape=False, finalize=None)
-    templates.filters |= {"text": _text, "code": _code, "block": _block, "at": at_time}
+    templates.filters |= {"text": as_text, "code": as_code, "block": as_block, "at": at_time}
     templates.filters |= {"nodes": _nodes, "link": quote}
     return templates.get_template("brief.md.j2")
-
-
-def _text(value: Any) -> str:
-    """Text on one line, in which nothing is markup but `code`.
-
-    >>> print(_text("read_all <b> [1, 2] [a](b) *x*"))
-    read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
-    """
-    text = _MARKUP.sub(lambda found: found["code"] or f"\\{found[0]}", clean(str(value)))
-    return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # or GitHub would call them
-
-
-def _code(value: Any) -> str:
-    """Text on one line, as code."""
-    return f"`{clean(str(value)).replace('`', chr(39))}`"
-
-
-def _block(text: str, language: str = "") -> str:
-    """Lines as code, in a fence that none of them can close."""
-    fence = "`" * max([3, *(len(run) + 1 for run in re.findall("`+", text))])
-    return f"{fence}{language}\n{visible(text).rstrip()}\n{fence}"
 
 
 def _nodes(moment: Moment) -> str:
