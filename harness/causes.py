@@ -26,6 +26,7 @@ NOT_SEEN, NOT_TRIED, GONE = "not seen", "not tried", "gone"
 STATES = (NEW, BACK, STILL, NOT_SEEN, NOT_TRIED, GONE)
 
 DUE = 3  # times that a cause should have shown since it was last seen, for it to be gone
+OLD_NEWS = 7  # nights for which a cause that is gone is mentioned
 FORGOTTEN = timedelta(days=90)  # after it was last seen
 
 _OURS = re.compile(r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|explore|replay|maelstrom) .*)")
@@ -116,13 +117,14 @@ def morning(results: Path, program: str = "weaklink", unsaved: Tally | None = No
     with suppress(UserError):
         known = decoded(results / FAILURES, dict[str, Failure])
     folders = {run.folder: results / run.folder for run in runs if run.exit}
-    names = {
-        name: None
-        for night in tallies
-        for name, seen in night.seen.items()
-        if tallies[-1].ended - seen.last < FORGOTTEN
-    }
+    names = {name for night in tallies for name in night.seen}
     causes = [_cause(name, tallies, known.get(name, Failure()), folders, program) for name in names]
+    causes = [
+        cause
+        for cause in causes
+        if tallies[-1].ended - cause.last < FORGOTTEN
+        and any(mark.state != GONE for mark in cause.marks[-OLD_NEWS - 1 :])
+    ]
     causes.sort(key=lambda c: (STATES.index(c.state), c.exit != EXIT_WRONG, -c.runs, c.name))
     return Morning(tuple(causes), tuple(map(_night, tallies)), tuple(runs))
 

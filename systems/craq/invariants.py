@@ -63,7 +63,8 @@ class ChainInvariants:
                 if known is None:
                     self._is_sound(core.layout)
                 elif known is not core.layout and known != core.layout:
-                    raise InvariantViolated(f"two layouts: {known}, {core.layout}")
+                    what = f"two layouts have version {known.version}"
+                    raise InvariantViolated(f"{what}; they are {known} and {core.layout}")
 
     def _is_sound(self, layout: Layout) -> None:
         """Check a layout that is seen for the first time."""
@@ -114,7 +115,7 @@ class ChainInvariants:
                 self._same_end(store.log[i])
             elif store.log[i] != committed[i]:
                 ours, known = both(store.log[i], committed[i])
-                raise InvariantViolated(f"{node.me} has committed {ours} where {known} was")
+                raise _differ(i, f"{node.me} has committed {ours} where {known} was")
         self._seen[node.me] = (node, node.log_of, store.committed)
 
     def _same_end(self, entry: Entry) -> None:
@@ -140,7 +141,7 @@ class ChainInvariants:
             )
         if done and log[done - 1] != committed[-1]:
             ours, known = both(log[done - 1], committed[-1])
-            raise InvariantViolated(f"{node.me} holds {ours} where {known} was committed")
+            raise _differ(done - 1, f"{node.me} holds {ours} where {known} was committed")
 
     def _prefixes(self, nodes: Mapping[NodeId, Replica]) -> None:
         """Neighbours of one epoch: the later one's log is a prefix of the earlier one's."""
@@ -163,8 +164,13 @@ class ChainInvariants:
         for i in range(start, len(theirs)):
             if ours[i] != theirs[i]:
                 has, before = both(theirs[i], ours[i])
-                raise InvariantViolated(f"{later.me} has {has} where its predecessor has {before}")
+                raise _differ(i, f"{later.me} has {has} where its predecessor has {before}")
         self._compared[pair] = (earlier, later, len(theirs))
+
+
+def _differ(place: int, how: str) -> InvariantViolated:
+    """Logs that differ are one failure, whichever check sees them first."""
+    return InvariantViolated(f"the logs of a chain differ at entry {place + 1}; {how}")
 
 
 def _same(a: Sequence[Entry], b: Sequence[Entry], length: int) -> int:

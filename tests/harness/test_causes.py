@@ -89,6 +89,14 @@ def test_a_cause_is_gone_only_once_it_would_have_shown(
     assert [mark.state for mark in cause(tmp_path).marks] == states
 
 
+def test_what_has_long_been_gone_is_only_mentioned_when_it_is_back(tmp_path: Path) -> None:
+    for number in range(9):
+        campaign(tmp_path, 24 * number, {"a": NEVER if number else OFTEN})
+        assert len(morning(tmp_path).causes) == (number <= 7)
+    campaign(tmp_path, 24 * 9, {"a": OFTEN})
+    assert cause(tmp_path).state == "back"
+
+
 def test_the_story_says_since_when_how_often_and_why(tmp_path: Path) -> None:
     campaign(tmp_path, 0, {"a": RARELY, "b": NEVER})
     assert cause(tmp_path).story == "Seen in 1 run, first on 4 Jan, 23:30."

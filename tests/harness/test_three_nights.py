@@ -67,7 +67,7 @@ BUGS = {  # and how each shows
     "abort-forgotten": "ended in one chain with abort",
     "two-configs-one-epoch": "two layouts",
     "bound-ignored": "bounded-staleness",
-    "ack-skips": "has committed entry",
+    "ack-skips": "the logs of a chain differ",
     "move-forgets-requests": "requests handed over",
 }
 STAY, MENDED, LATE = [*BUGS][:3], "ack-skips", "move-forgets-requests"

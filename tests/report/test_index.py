@@ -1,4 +1,4 @@
-"""The list of all runs, whatever state their folders are in."""
+"""The morning's page and the list of runs, whatever state their folders are in."""
 
 from __future__ import annotations
 
@@ -6,7 +6,11 @@ import json
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
+import pytest
+
+from tests.browser import Browser
 from weaklink.harness import report
 
 
@@ -84,3 +88,70 @@ def test_broken_and_half_written_folders_are_listed_as_unfinished(tmp_path: Path
 def test_index_of_nothing_is_a_page(tmp_path: Path) -> None:
     path = report.index(tmp_path / "none")
     assert "No run yet" in path.read_text()
+
+
+def nights(root: Path) -> Path:
+    """A page with a cause in each state, over sixteen nights."""
+    from PIL import Image
+
+    last_nights = {"new": "......x", "back": "xx....x", "still there": "xxxxxxx"}
+    last_nights |= {"not seen": ".....x.", "not tried": "xxxxxx ", "gone": "xxx...."}
+    for state, days in last_nights.items():
+        for day, came in enumerate("." * 9 + days, 1):
+            when = f"202701{day:02}T020000.000+0000"
+            if came == ".":
+                run(root, state, when)
+            elif came == "x":
+                headline = f"19 of 336 acknowledged <jobs> lost in {'a_long_name' * 6}"
+                command = f"weaklink run plans/{'long-' * 12}name.yaml --driver sim --seed {day}"
+                said = {"failure": f"kv: {state}", "headline": headline, "command": command}
+                folder = run(root, state, when, exit=1, **said)
+                (folder / "anomalies").mkdir()
+                Image.new("RGB", (1500, 900), "white").save(folder / "anomalies/k 5.png")
+                for name in ("report.html", "brief.md", "brief.html"):
+                    (folder / name).touch()
+    links = {"kv: new": {"link": "https://example.org/7"}, "kv: back": {"link": "javascript:x()"}}
+    (root / "failures.json").write_text(json.dumps(links))
+    return report.index(root)
+
+
+def test_the_page_opens_with_causes_and_each_link_leads_somewhere(tmp_path: Path) -> None:
+    page = nights(tmp_path).read_text()
+    assert "<h1>1 new, 1 back, 1 still there, 1 not seen, 1 not tried, 1 gone</h1>" in page
+    assert page.index("&lt;jobs&gt; lost") < page.index("<table")
+    assert "<jobs>" not in page and "2 earlier nights are left out" in page
+    for link in {*Rows(page).links} - {"https://example.org/7"}:
+        assert f'id="{link[1:]}"' in page or (tmp_path / unquote(link)).exists(), link
+    runs = next(row for row in Rows(page).rows if row.startswith("Runs"))
+    assert runs.split()[1:] == ["5", *["6"] * 13]
+
+
+@pytest.mark.real
+@pytest.mark.ci
+@pytest.mark.parametrize("name", ["index.html", "runs.html"])
+def test_the_pages_can_be_read_on_a_phone_by_keyboard_and_in_the_dark(
+    name: str, browser: Browser, tmp_path: Path
+) -> None:
+    assert browser.flaws(nights(tmp_path).with_name(name)) == []
+
+
+@pytest.mark.real
+@pytest.mark.ci
+def test_runs_are_one_key_away_and_can_be_filtered_and_sorted(
+    browser: Browser, tmp_path: Path
+) -> None:
+    for seed in range(450):
+        run(tmp_path, f"p{seed % 3}", f"20270101T020000.{seed:03}+0000", seed=seed)
+    with browser.open(report.index(tmp_path)) as page:
+        page.get_by_role("link", name="Runs", exact=True).press("Enter")
+        page.wait_for_url("**/runs.html")
+        seeds = page.locator("#runs td.seed:visible")
+        assert (seeds.count(), seeds.first.inner_text()) == (200, "449")
+        for _ in range(2):
+            page.get_by_role("button", name="seed").press("Enter")
+        assert seeds.all_inner_texts()[:3] == ["0", "1", "2"]
+        page.get_by_role("button", name="Show more").press("Enter")
+        assert seeds.count() == 450
+        page.get_by_role("searchbox").fill("P1 sim")
+        assert seeds.all_inner_texts() == [str(seed) for seed in range(1, 450, 3)]
+    assert browser.errors == []
