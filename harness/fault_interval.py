@@ -221,7 +221,10 @@ def reigns(history: History) -> list[FaultInterval]:
             old[2].setdefault(name, str(op.node))
     epochs += [_reign(group, last, history.end) for group, last in now.items()]
     several = len(now) > 1
-    epochs = [replace(b, label=f"chain {b.package}, {b.label}") if several else b for b in epochs]
+    group_is = "group" if any("leader" in band.label for band in epochs) else "chain"
+    epochs = [
+        replace(b, label=f"{group_is} {b.package}, {b.label}") if several else b for b in epochs
+    ]
     return sorted(epochs, key=lambda b: (b.start, b.package))
 
 

@@ -11,7 +11,8 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Result
+from weaklink.harness.assertion import Reached
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Quote, Result
 from weaklink.harness.reason import reason
 from weaklink.harness.situations import Situation
 
@@ -47,6 +48,7 @@ class Judged(Struct, frozen=True):
     anomalies: tuple[str, ...] = ()  # each in one sentence
     attempts: tuple[tuple[Attempt, ...], ...] = ()
     headline: str = ""
+    quotes: tuple[Quote, ...] = ()
 
     @property
     def exit(self) -> int:
@@ -61,7 +63,8 @@ class RunResult(Struct, frozen=True):
     should know (a picture that could not be drawn, a node that ended by itself). `stopped` says why
     the run was ended before its time, None where it was not. `situations` are those it was in.
     `failure` is what went wrong, called alike over plans, seeds and nights; "" where nothing did.
-    `headline` says it of this run, in one sentence.
+    `headline` says it of this run, in one sentence. `reached` says of each of the nodes' assertions
+    how far the run got with it (checker.run.said.reached).
     """
 
     plan: str
@@ -81,6 +84,7 @@ class RunResult(Struct, frozen=True):
     notes: tuple[str, ...] = ()
     stopped: str | None = None
     situations: frozenset[Situation] = frozenset()
+    reached: Mapping[str, Reached] = {}
 
 
 def expected(name: str, expect: Mapping[str, str]) -> str:
@@ -95,7 +99,9 @@ def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
     attempts = tried if any(tried) else ()
     said = result.headline or next((anomaly.headline for anomaly in result.anomalies), "")
     wanted = expected(name, expect)
-    return Judged(result.verdict, wanted, result.cause, result.data, sentences, attempts, said)
+    return Judged(
+        result.verdict, wanted, result.cause, result.data, sentences, attempts, said, result.quotes
+    )
 
 
 def worst_within(exits: Sequence[int]) -> int:
@@ -124,12 +130,18 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
     says most: `linearizable: read returned #, which nobody had written`."""
     return tuple(
         dict.fromkeys(
-            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: "
-            + reason(text, whole=name in _OF_THE_CODE)
+            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {text}"
             for name, judged in decisive(results).items()
-            for text in (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
+            for text in _kinds(name, judged)
         )
     )
+
+
+def _kinds(name: str, judged: Judged) -> list[str]:
+    """What one checker's failures are called. Those that quote a node say it themselves."""
+    texts = (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
+    said = [quote.kind for quote in judged.quotes]
+    return said or [reason(text, whole=name in _OF_THE_CODE) for text in texts]
 
 
 def headline(results: Mapping[str, Judged]) -> str:

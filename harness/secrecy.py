@@ -16,7 +16,7 @@ from urllib.parse import quote, quote_plus, unquote
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.op import NEMESIS, Op
+from weaklink.harness.op import ASSERTION, LOGGED, NEMESIS, Op
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.plan.tree import values_in
 
@@ -55,6 +55,8 @@ class Secrets:
         """The line without secrets. Faults and roles are told in our own words, which stay."""
         is_ours = op.process == NEMESIS or op.f == "role"
         value = op.value if is_ours else self._hidden(op.value)
+        if op.f in (LOGGED, ASSERTION) and not op.is_client and op.value:  # its keys are ours
+            value = dict(zip(op.value, self._hidden([*op.value.values()]), strict=True))
         error, observed = self._hidden((op.error, op.observed))
         return replace(op, value=value, error=error, observed=observed)
 

@@ -17,7 +17,15 @@ from weaklink.harness.commands import words
 from weaklink.harness.commands.crew import cores
 from weaklink.harness.commands.load import duration_of, run_folder
 from weaklink.harness.commands.terminal import say, say_json
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Checker, Result
+from weaklink.harness.contracts.checker import (
+    INVALID,
+    UNKNOWN,
+    VALID,
+    Checker,
+    Quote,
+    Result,
+    quoted,
+)
 from weaklink.harness.error import HistoryError, UserError
 from weaklink.harness.history import History
 from weaklink.harness.op import OK
@@ -25,7 +33,7 @@ from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRO
 from weaklink.harness.own_module import own
 from weaklink.harness.readers.notes import notes
 from weaklink.harness.report.text import lines, summary
-from weaklink.harness.report.words import clean, file_name, several
+from weaklink.harness.report.words import clean, file_name, several, visible
 from weaklink.harness.store import ask_inside
 
 if TYPE_CHECKING:
@@ -74,6 +82,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
     data: dict[str, Any] = {}
     notes: list[str] = []
     anomalies: tuple[dict[str, object], ...] = ()  # each with what contradicts what
+    quotes: tuple[Quote, ...] = ()  # what nodes said that is wrong
 
 
 def terms(
@@ -244,6 +253,11 @@ def _check_file(file: str, how: Terms) -> _Judged:
         return _Judged(unread, EXIT_USAGE)
     started = time.perf_counter()
     result, checker = _judge(file, history, how)
+    said = _said(history, how)
+    if said and result.verdict != INVALID:
+        (checker, first), *others = said.items()
+        said = dict(others)
+        result = replace(first, data={"statement": f"{checker} {INVALID}"})
     has_data = checker != "linearizable" or result.verdict == UNKNOWN
     checked = Checked(
         file,
@@ -255,8 +269,19 @@ def _check_file(file: str, how: Terms) -> _Judged:
         result.cause,
         dict(result.data) if has_data else {},
         [*notes(history, cas_mismatch=how.cas_mismatch), *_assumptions(result)],
+        quotes=(*result.quotes, *(quote for one in said.values() for quote in one.quotes)),
     )
     return _Judged(checked, _EXITS[result.verdict], history, result, checker)
+
+
+def _said(history: History, how: Terms) -> dict[str, Result]:
+    """What is wrong with what nodes said of themselves, by checker: no model allows it."""
+    from weaklink.checker.run.said import beside
+    from weaklink.checker.search.budget import default_budget
+
+    checkers = beside({}, history).items()
+    results = {name: one.check(history, default_budget(how.time_limit)) for name, one in checkers}
+    return {name: result for name, result in results.items() if result.verdict == INVALID}
 
 
 def _assumptions(result: Result) -> list[str]:
@@ -372,6 +397,7 @@ def _line(checked: Checked) -> str:
     return "\n  ".join(
         [
             text + cause,
+            *map(visible, quoted(checked.quotes, checked.cause)),
             *_staleness(checked),
             *_left_out(checked.data),
             *(f"note: {n}" for n in checked.notes),

@@ -36,7 +36,8 @@ MAX_INLINE = 1_500_000  # bytes of one SVG; a bigger one is linked
 MAX_FAULTS = 300
 MAX_GAPS = 4  # kinds of operation, in a fault's row
 # Checkers that judge the run itself; the headline is about the others, unless these go wrong.
-HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence")
+OF_NODES = ("roles", "logs", "assertions")
+HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence", *OF_NODES)
 _SAY = {
     ("linearizable", VALID): "linearizable",
     ("linearizable", INVALID): "not linearizable",
@@ -259,6 +260,7 @@ def write(
             }
             for i, a in enumerate(anomalies)
         ],
+        quotes=[said for one in judged.values() for said in one.quotes],
         checkers=rows,
         faults=[_fault(event, waits) for event in faults[:MAX_FAULTS]],
         recovered=recovered(judged),

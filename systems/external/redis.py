@@ -75,6 +75,12 @@ class Redis(Database):
     library = Library("redis", "redis")
     ports: Mapping[str, int] = {"client": 6379}
     dumps = True
+    # Not "BUG REPORT": a replica writes one on purpose when its disk is full.
+    never_logs = (
+        "ASSERTION FAILED",
+        "crashed by signal: 11",
+        "Guru Meditation: (?!Replica was unable to write)",
+    )
 
     def __init__(
         self,

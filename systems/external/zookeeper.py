@@ -78,7 +78,8 @@ class ZooKeeper(Database):
     library = Library("kazoo", "kazoo")
     ports: Mapping[str, int] = {"client": 2181, "peer": 2888, "election": 3888}
     wait = 60.0
-    dumps = True
+    dumps = has_terms = True
+    never_logs = ("First digest mismatch", "Digests are not matching", "but next pending txn")
     unpromised: Mapping[str, str] = {
         "pause": "a leader that stood still answers syncs from an old state (ZOOKEEPER-1675)"
     }
