@@ -205,8 +205,8 @@ def test_what_cannot_be_read_is_passed_over(tmp_path: Path) -> None:
 def test_results_do_not_grow_from_night_to_night(tmp_path: Path) -> None:
     results, outside = tmp_path / "results", run(tmp_path, 0, plan="mine")
     own = run(results, -1, plan="b")
-    campaign(results, 0, {"a": {LOST: 10, STALE: 10}})
-    example, shows_stale = sorted(results.glob("a/*"))
+    campaign(results, 0, {"a": {LOST: 10}, "c": {STALE: 10}})
+    example, shows_stale = sorted(results.glob("[ac]/*"))
     known = {LOST: {"examples": [{"plan": f"a/{example.name}/plan.yaml"}]}}
     write_json(results / FAILURES, known | {STALE: {"last": at(0).isoformat()}})
     (first,) = results.glob("nights/*")
