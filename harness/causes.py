@@ -15,6 +15,7 @@ from msgspec import Struct
 from weaklink.harness import nights
 from weaklink.harness.assertion import unseen
 from weaklink.harness.error import UserError
+from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.nights import Kept, Seen, Tally
 from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.report.words import clean, several
@@ -113,7 +114,8 @@ class Morning(Struct, frozen=True):
 def morning(results: Path, program: str = "weaklink", unsaved: Tally | None = None) -> Morning:
     """What is to be said of a folder of results. It only reads, and passes over what cannot be
     read. Commands begin with `program`. An `unsaved` tally is counted with those in the folder."""
-    runs = nights.kept(results)
+    with gc_paused():
+        runs = nights.kept(results)
     campaigns = [*nights.tallies(results).values(), *([unsaved] if unsaved else [])]
     tallies = nights.nights(campaigns, runs)
     known: dict[str, Failure] = {}

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from weaklink.harness.assertion import Reached, add
 from weaklink.harness.error import UserError
@@ -37,6 +37,14 @@ _CHANGES = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
 _OF_A_RUN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # a folder's name, in a command
 
 
+class _Check(Struct):
+    """A `Judged` without its figures, which take longest to read."""
+
+    verdict: str
+    expected: str = ""
+    cause: str | None = None
+
+
 class Kept(Struct):
     """A run that has a folder: what its results.json says, or the `trouble` with that file.
     `folder` is its way from the results, and `began` its start."""
@@ -52,7 +60,7 @@ class Kept(Struct):
     command: str = ""
     failure: str = ""
     headline: str = ""
-    results: dict[str, Judged] = {}
+    results: dict[str, _Check] = {}
     notes: list[str] = []
     reached: dict[str, Reached] = {}
     folder: str = ""
@@ -181,8 +189,10 @@ def _sum(parts: Sequence[Tally]) -> Tally:
     passed: Counter[str] = Counter()
     night = Tally(parts[0].began, max(part.ended for part in parts), exits, passed)
     for part in parts:
-        exits.update(part.exits)
-        passed.update(part.passed)
+        for code, runs in part.exits.items():
+            exits[code] += runs
+        for name, runs in part.passed.items():
+            passed[name] += runs
         add(night.reached, part.reached)
         night.campaigns += part.campaigns
         for name, seen in part.seen.items():
@@ -227,7 +237,8 @@ def _kept(folder: Path, place: str) -> Kept | None:
     run.folder, run.plan = place, run.plan or folder.parent.name
     run.began = moment(run.started) or moment(folder.name) or _changed(folder)
     if run.exit > 0 and not run.headline:  # of an earlier Weaklink
-        run.headline = headline(run.results) or "".join(run.notes[:1]).partition("\n")[0]
+        judged = {name: Judged(*astuple(check)) for name, check in run.results.items()}
+        run.headline = headline(judged) or "".join(run.notes[:1]).partition("\n")[0]
     return run
 
 

@@ -36,6 +36,7 @@ LOG = "weaklink.log"
 # Bytes of a run's file that are read at most: decoded, they may take twenty times as much memory.
 LARGEST = {RESULTS: 1 << 26, HISTORY: 1 << 31}
 LARGE = 1 << 28  # of all others
+_SMALL = 1 << 16
 
 
 class StoredRun(NamedTuple):
@@ -236,7 +237,10 @@ def contents(path: Path) -> bytes:
             path.stat()  # which says it where nothing is there
             raise UserError(f"{path}: not a file")
         with path.open("rb") as file:
-            data = file.read(most + 1)
+            data = file.read(_SMALL)  # a read sets aside all the memory that it may need
+            if len(data) == _SMALL:
+                file.seek(0)
+                data = file.read(most + 1)
     except OSError as error:
         raise UserError(f"{path}: {error.strerror or error}") from None
     if len(data) > most:

@@ -85,6 +85,8 @@ def write(results: Path, program: str) -> Path:
     )
     write_whole(index, page)
     rows = [_row(results, run) for run in reversed(summary.runs)]
+    templates = environment()
+    templates.filters["several"], templates.finalize = several, None  # rows are clean already
     page = templates.get_template("runs.html.j2").render(style=sheet, rows=rows, at_first=ROWS)
     write_whole(runs, page)
     return index
