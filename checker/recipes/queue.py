@@ -49,6 +49,12 @@ TWICE = "taken twice"
 NOWHERE = "item from nowhere"
 ORDER = "out of order"
 LOST = "item lost"
+HEADLINES = {
+    TWICE: "the queue delivered an item twice",
+    NOWHERE: "the queue delivered an item that had not been put in",
+    ORDER: "items of the queue are out of order",
+    LOST: "the queue lost an acknowledged item",
+}
 
 EMPTY = "no-node"
 
@@ -79,7 +85,7 @@ class Queue:
             "unknown": sum(map(is_unsure, calls)),
             "empty": sum(map(_is_empty, calls)),
         }
-        return judged(history, violations, data, _missing(calls))
+        return judged(history, violations, HEADLINES, data, _missing(calls))
 
 
 def _missing(calls: Sequence[Call]) -> str | None:
@@ -152,7 +158,7 @@ def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
             what = f"item {_item(take)}" if name[0] == "number" else f"value {_value(take)}"
             text = (
                 f"{who(other)} and {who(take)} both took {what} of queue {take.invoke.key}, at "
-                f"{zxid(_position(other))} and at {zxid(_position(take))}"
+                f"zxid {zxid(_position(other))} and at zxid {zxid(_position(take))}"
             )
             forces = (
                 edge(other, take, "ww", f"took {what}"),
@@ -177,7 +183,7 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
             why = f"though {who(put)} had put it as item {_item(put)}"
         elif is_ok(put) and 0 < _position(take) <= _position(put):
             at, there = zxid(_position(take)), zxid(_position(put))
-            why = f"at {at}, though {who(put)} put it only at {there}"
+            why = f"at zxid {at}, though {who(put)} put it only at zxid {there}"
         elif is_unsure(put) and (top := highest_before(put)) and _number(top) > _number(take):
             why = f"though item {_number(top)} had been put before {who(put)} put it"
         else:
@@ -198,8 +204,8 @@ def _order(calls: Sequence[Call]) -> Iterator[Violation]:
     for call in calls:
         if top is not None and _number(call) < _number(top):
             before, after = zxid(_position(top)), zxid(_position(call))
-            text = f"{who(call)} {_action(call)} at {after}, though {who(top)} had {_verb(top)} "
-            text += f"the higher {_item(top)} at {before}"
+            text = f"{who(call)} {_action(call)} at zxid {after}, though {who(top)} had "
+            text += f"{_verb(top)} the higher {_item(top)} at zxid {before}"
             forces = (
                 edge(top, call, "ww", f"{before}, then {after}"),
                 edge(call, top, "ww", f"{_item(call)} is below {_item(top)}"),
@@ -220,8 +226,8 @@ def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
         if first is not None and ends(first) < call.invoke.time:
             there, at = zxid(_position(first)), zxid(_position(call))
             text = (
-                f"{who(call)} {_action(call)} at {at}, though {who(first)} had {_verb(first)} item "
-                f"{_item(first)} at {there} before it asked"
+                f"{who(call)} {_action(call)} at zxid {at}, though {who(first)} had {_verb(first)} "
+                f"item {_item(first)} at zxid {there} before it asked"
             )
             forces = (edge(first, call, "rt", ""), edge(call, first, "ww", f"{at}, then {there}"))
             yield Violation(ORDER, call, (first,), forces, text)
@@ -261,8 +267,9 @@ def _there(put: Call, take: Call | None, empties: Sequence[Call]) -> Iterator[Vi
         if _position(put) <= _position(gone) < _position(take):
             at, since, until = (zxid(_position(call)) for call in (gone, put, take))
             text = (
-                f"{who(gone)} found queue {put.invoke.key} empty at {at}, though item {_item(put)} "
-                f"was there from {since}, when {who(put)} put it, to {until}, when {who(take)} "
+                f"{who(gone)} found queue {put.invoke.key} empty at zxid {at}, though item "
+                f"{_item(put)} was there from {since}, when {who(put)} put it, to {until}, when "
+                f"{who(take)} "
                 "took it"
             )
             forces = (
@@ -302,7 +309,7 @@ def _firsts(takes: Sequence[Call]) -> Callable[[int], list[Call]]:
 
 def _passed(put: Call, gone: Call) -> Violation:
     at = f"{who(put)} had put {_value(put)} as item {_item(put)} of queue {put.invoke.key} at "
-    at += zxid(_position(put))
+    at += f"zxid {zxid(_position(put))}"
     if _is_empty(gone):
         did = f"{who(gone)} found the queue empty"
         kind, label = "rt", "then it was empty"

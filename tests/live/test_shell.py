@@ -118,7 +118,7 @@ def test_unknown_command_is_named_and_the_exit_code_says_so(token: str) -> None:
     assert code == 254
     assert answers(output) == [
         ("gte /", "unknown command 'gte': did you mean 'get'?"),
-        ("ls /", "(no children)\n  n1, zxid 1.2"),
+        ("ls /", "(no children)\n  n1, zxid 1:2"),
     ]
     assert left_after(token, 0) == []
 

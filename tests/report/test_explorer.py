@@ -266,6 +266,6 @@ def test_the_view_stays_within_the_page(run: Run) -> None:
 def test_an_anomaly_without_attempts_or_circle_has_a_page_too() -> None:
     history, anomaly = stale_read()
     assert data(page(history, anomaly))["orders"] == []
-    assert "The circle" in page(history, anomaly)
+    assert "The cycle" in page(history, anomaly)
     bare, alone = crowd(30)
-    assert "No circle of forced edges is known" in page(bare, alone)
+    assert "The operations involved" in page(bare, alone)

@@ -60,7 +60,7 @@ def test_write_with_an_older_token_after_a_newer_write_is_invalid_and_named():
     assert result.verdict == "invalid"
     assert result.data["broken"] == {LOCK.stale: 1}
     assert result.cause.startswith(LOCK.stale)
-    assert "write 3 of key 1 by process 0 with token 1.5 was accepted at 1.11" in result.cause
+    assert "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.cause
     anomaly = result.anomalies[0]
     assert history.ops[anomaly.at].value == 3
     assert {e.kind for e in anomaly.edges} == {"rt", "ww", "token"}
@@ -86,7 +86,7 @@ def test_late_write_before_any_newer_one_is_allowed_where_there_is_a_guard():
 def test_late_write_after_a_newer_holder_is_invalid_where_there_is_no_guard():
     result = judge(merged(*LATE_BUT_FIRST), guarded=False)
     assert result.verdict == "invalid"
-    assert "process 1 had held it with token 1.8 since 1.8" in result.cause
+    assert "process 1 had held it with token 1:8 since zxid 1:8" in result.cause
 
 
 def test_order_of_writes_is_that_of_zxids_and_not_of_answers():
@@ -118,7 +118,7 @@ def test_two_that_hold_the_lock_at_one_zxid_are_invalid():
     )
     result = judge(history)
     assert result.data["broken"] == {LOCK.two: 1}
-    assert "gave it up only at 1.10" in result.cause
+    assert "gave it up only at zxid 1:10" in result.cause
 
 
 def test_holder_whose_session_ended_is_no_second_holder():
