@@ -164,9 +164,10 @@ def write(
     found = results[check].anomalies if check in results else ()
     anomaly = found[0] if found and wrong[check].verdict == INVALID else None
     details = broke or (anomaly.sentence if anomaly else wrong[check].cause or "")
-    details = "\n".join([details, *quoted(wrong[check].quotes if wrong else (), details)])
+    quotes = wrong[check].quotes if wrong else ()
+    details = "\n".join([details, *quoted(quotes, details)])
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
-    time = _time_of(anomaly, calls, details, history)
+    time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
     faults, trail = bands(history), load_trail(folder)
     before = [fault for fault in faults if fault.start <= time]
     facts = f"{system_name(plan)}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
@@ -179,7 +180,7 @@ def write(
         blame=blame.for_verdict(check, wrong[check], anomaly, history, notes)
         if wrong
         else blame.for_break(broke),
-        command=command,
+        command=command or shlex.join(["weaklink", "replay", str(folder)]),
         plan=dump_plan(plan, is_short=True),
         picture=picture.with_suffix(".png").relative_to(folder).as_posix() if picture else "",
         also=_also(check, wrong),
@@ -341,6 +342,7 @@ def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end
             if op.process == WATCH and op.f == "role" and op.time <= end:
                 roles[op.node] = op.value if isinstance(op.value, list) else [op.value]
     during = [f for f in faults if f.start <= end and (f.end > start or not f.ended)]
+    during = [fault for fault in during if not _is_killed(fault, faults, start)]
     names = sorted(nodes, key=lambda node: (node.rstrip("0123456789"), len(node), node))
     states = []
     for node in names:
@@ -352,6 +354,13 @@ def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end
         has_term = isinstance(term, int) and term > 0
         states.append(NodeState(node, clean(str(role or "")), term if has_term else None, hits))
     return Moment(end, tuple(states), tuple(clean(fault.label) for fault in during))
+
+
+def _is_killed(pause: FaultInterval, faults: Sequence[FaultInterval], time: Nanos) -> bool:
+    """Whether this is a pause whose nodes have all been killed since, which ends it."""
+    kills = (f for f in faults if OUT.get(f.f) == "down" and pause.start < f.start <= time)
+    killed = {node for kill in kills for node in kill.nodes}
+    return pause.f == "pause" and bool(pause.nodes) and killed.issuperset(pause.nodes)
 
 
 def _errors(history: History) -> tuple[str, ...]:
