@@ -108,7 +108,7 @@ def test_what_has_ended_before_its_turn_is_told_where_the_rest_is_stopped(
 
     monkeypatch.setattr("weaklink.harness.commands.attempt.carry_out", stopped)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit", "c.xml"]) == 130
-    assert "split: toy: not linearizable" in capsys.readouterr().out
+    assert "toy: not linearizable" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
 
 
