@@ -89,6 +89,14 @@ def test_a_cause_is_gone_only_once_it_would_have_shown(
     assert [mark.state for mark in cause(tmp_path).marks] == states
 
 
+def test_what_has_long_been_gone_is_only_mentioned_when_it_is_back(tmp_path: Path) -> None:
+    for number in range(9):
+        campaign(tmp_path, 24 * number, {"a": NEVER if number else OFTEN})
+        assert len(morning(tmp_path).causes) == (number <= 7)
+    campaign(tmp_path, 24 * 9, {"a": OFTEN})
+    assert cause(tmp_path).state == "back"
+
+
 def test_the_story_says_since_when_how_often_and_why(tmp_path: Path) -> None:
     campaign(tmp_path, 0, {"a": RARELY, "b": NEVER})
     assert cause(tmp_path).story == "Seen in 1 run, first on 4 Jan, 23:30."
@@ -197,8 +205,8 @@ def test_what_cannot_be_read_is_passed_over(tmp_path: Path) -> None:
 def test_results_do_not_grow_from_night_to_night(tmp_path: Path) -> None:
     results, outside = tmp_path / "results", run(tmp_path, 0, plan="mine")
     own = run(results, -1, plan="b")
-    campaign(results, 0, {"a": {LOST: 10, STALE: 10}})
-    example, shows_stale = sorted(results.glob("a/*"))
+    campaign(results, 0, {"a": {LOST: 10}, "c": {STALE: 10}})
+    example, shows_stale = sorted(results.glob("[ac]/*"))
     known = {LOST: {"examples": [{"plan": f"a/{example.name}/plan.yaml"}]}}
     write_json(results / FAILURES, known | {STALE: {"last": at(0).isoformat()}})
     (first,) = results.glob("nights/*")

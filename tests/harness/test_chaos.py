@@ -70,6 +70,14 @@ def test_runs_that_pass_are_counted_though_they_leave_no_folder(capsys: Output) 
     assert night.passed and not Path("results/good").exists()
 
 
+def test_each_plan_is_run_before_a_failure_is_made_smaller(capsys: Output) -> None:
+    for name in "abc":
+        Path(f"{name}.yaml").write_text(PLAN.replace("8s", "1s"))
+    plans = ["split.yaml", "a.yaml", "b.yaml", "c.yaml"]
+    assert main(["chaos", *plans, "--budget", "1.5s", "--junit", "c.xml"]) == 1
+    assert len(xml.parse("c.xml").getroot().findall("testsuite")) == 4
+
+
 def test_a_campaign_in_which_all_passes_has_its_page() -> None:
     assert main(["chaos", "good.yaml", "--budget", "0s"]) == 0
     assert "<h1>Nothing failed</h1>" in Path("results/index.html").read_text()
@@ -100,7 +108,7 @@ def test_what_has_ended_before_its_turn_is_told_where_the_rest_is_stopped(
 
     monkeypatch.setattr("weaklink.harness.commands.attempt.carry_out", stopped)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit", "c.xml"]) == 130
-    assert "split: Stale read: " in capsys.readouterr().out
+    assert "toy: not linearizable" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
 
 
