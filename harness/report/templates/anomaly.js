@@ -215,7 +215,7 @@ function start(document, window) {
       const x0 = Math.max(x(shade.start), LEFT), x1 = Math.min(x(shade.end), now.width - RIGHT);
       if (x1 <= LEFT || x0 >= now.width - RIGHT) continue;
       make("rect", { class: "shade", x: x0, y, width: Math.max(x1 - x0, 2), height: height - y, fill: shade.colour }, shades);
-      if (x0 > free) { make("text", { class: "shade-name", x: x0 + 3, y: y + 12 }, shades, cut(shade.label, now.width - RIGHT - x0 - 3, 6.2)); free = x0 + shade.label.length * 6.2; }
+      if (x0 > free) { make("text", { class: "shade-name", x: x0 + 3, y: y + 12 }, shades, cut(shade.label, now.width - RIGHT - x0 - 12, 6.6)); free = x0 + shade.label.length * 6.6; }
     }
   }
 
