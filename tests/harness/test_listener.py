@@ -1,5 +1,6 @@
 """What nodes write to their files becomes lines of the history."""
 
+import asyncio
 import json
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,6 +12,9 @@ from weaklink.harness import build
 from weaklink.harness.assertion import Assertion, assertion_in
 from weaklink.harness.commands.again import judge_again
 from weaklink.harness.commands.words import reasons
+from weaklink.harness.contracts.database import Place
+from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.error import PlanError
 from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.listener import SMALL, Listener, logged
@@ -238,3 +242,10 @@ def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
     (tmp_path / "n1" / "node.log").write_text("\n".join(LINES[name]))
     found = [(op.value["number"], op.value["count"]) for op in logged(tmp_path, "n1", known)]
     assert found == [(1, 1)]
+
+
+def test_each_service_has_a_leader_of_its_own() -> None:
+    services = {"a": "postgres", "b": "postgres"}
+    system = build.system(SystemSpec("services", 2, {"services": services}))
+    roles = [asyncio.run(system.role(Place(node, "", {}))) for node in ("a1", "b1")]  # type: ignore[attr-defined]
+    assert roles == [Role("leader", 1, 0), Role("leader", 1, 1)]

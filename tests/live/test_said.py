@@ -5,15 +5,18 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import weaklink
+from weaklink.harness.build import load_plan
 from weaklink.harness.commands.again import judge_again
 from weaklink.harness.fault_interval import bands
 from weaklink.harness.outcome import RunResult
+from weaklink.harness.run import run_plan
 from weaklink.harness.store import load_run
 
 pytestmark = [pytest.mark.live, pytest.mark.real, pytest.mark.ci, pytest.mark.timeout(600)]
@@ -21,10 +24,10 @@ ROOT = Path(__file__).resolve().parents[2]
 TALKER = str(Path(__file__).with_name("talker.py"))
 
 
-def talking(mood: str, results: Path, **more: Any) -> RunResult:
-    """Two talkers, of which n2 is killed twice."""
+def talkers(mood: str) -> dict[str, Any]:
+    """A plan of two talkers, of which n2 is killed twice."""
     pytest.importorskip("antithesis")
-    plan = {
+    return {
         "system": {
             "command": [sys.executable, TALKER, "{address}:{client}", "{node}", "{data}", mood],
             "role": {"get": "/status", "name": "role", "epoch": "term"},
@@ -39,7 +42,6 @@ def talking(mood: str, results: Path, **more: Any) -> RunResult:
         "rate": 20,
         "require": {"during_faults": 0},
     }
-    return weaklink.run(plan | more, results=results)
 
 
 def assert_is_broken(run: RunResult) -> None:
@@ -57,14 +59,15 @@ def assert_is_broken(run: RunResult) -> None:
 
 @pytest.mark.parametrize("driver", ["live", "sim"])
 def test_what_a_restarted_node_logs_and_asserts_fails_the_run(driver: str, tmp_path: Path) -> None:
-    assert_is_broken(talking("broken", tmp_path, driver=driver))
+    assert_is_broken(weaklink.run(talkers("broken"), f"driver={driver}", results=tmp_path))
 
 
 @pytest.mark.parametrize(("mood", "verdict"), [("usurper", "invalid"), ("hasty", "valid")])
 def test_a_second_leader_counts_unless_it_is_one_for_a_single_answer(
-    mood: str, verdict: str, tmp_path: Path
+    mood: str, verdict: str
 ) -> None:
-    run = talking(mood, tmp_path, driver="sim")
+    plan = load_plan(talkers(mood), ["driver=sim"])
+    run = run_plan(plan, results=None, started=datetime.now(UTC))  # and keeps no folder
     verdicts = [run.results[name].verdict for name in ("roles", "logs", "assertions")]
     assert verdicts == [verdict, "valid", "valid"]
     assert not any("assertions-" in note for note in run.notes)
@@ -73,6 +76,21 @@ def test_a_second_leader_counts_unless_it_is_one_for_a_single_answer(
         "a node restarts": "seen",
         "a node starts once": "seen",
     }
+
+
+def test_a_program_for_maelstrom_is_heard_too(tmp_path: Path) -> None:
+    pytest.importorskip("antithesis")
+    program, examples = tmp_path / "node", ROOT / "docs/examples/maelstrom"
+    asserts = "from antithesis.assertions import unreachable; unreachable('here', {})"
+    python = sys.executable
+    program.write_text(f'#!/bin/sh\n{python} -c "{asserts}" >&2\nexec {python} {examples}/echo.py')
+    program.chmod(0o755)
+    system = {"name": "maelstrom", "bin": str(program)}
+    plan = {"system": system, "workload": "echo", "driver": "live", "nodes": 1, "time_limit": "1s"}
+    run = weaklink.run(plan, "rate=50", results=tmp_path)
+    assert run.results["assertions"].cause == (
+        'the unreachable code "here" was reached on n0 while the nodes started'
+    )
 
 
 @pytest.fixture(scope="module")

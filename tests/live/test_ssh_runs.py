@@ -20,7 +20,7 @@ from tests.live.left import left_after
 from tests.live.over import Over
 from tests.live.patient import observed
 from tests.live.sshds import Sshds, run, sshds
-from tests.live.test_said import assert_is_broken, talking
+from tests.live.test_said import assert_is_broken, talkers
 from weaklink.harness.build import load_plan
 from weaklink.harness.contracts.nemesis import Pause
 from weaklink.harness.error import WorldError
@@ -111,7 +111,8 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
 
 
 def test_what_nodes_log_and_assert_there_is_judged_here(there: Sshds, tmp_path: Path) -> None:
-    assert_is_broken(talking("broken", tmp_path, driver="live", hosts=[*there.hosts]))
+    plan = load_plan(talkers("broken") | {"driver": "live", "hosts": [*there.hosts]})
+    assert_is_broken(run_plan(plan, results=tmp_path, started=datetime.now(UTC)))
 
 
 def test_host_that_falls_silent_is_lost_after_a_while(there: Sshds, tmp_path: Path) -> None:

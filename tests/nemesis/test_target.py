@@ -143,3 +143,13 @@ def test_target_within_a_service_is_counted_among_its_nodes():
     assert target.nodes_of("all", within, Random(1)) == nodes["db"]
     assert target.nodes_of("leader", within, Random(1)) == ("db2",)
     assert set(within.managers) == set(nodes["api"])
+
+
+def test_the_leader_of_a_service_is_its_own_where_another_has_one_too() -> None:
+    nodes = {"api": ("api1",), "db": ("db1",)}
+    roles = {"api1": Role("leader", 1), "db1": Role("leader", 7, 1)}
+    view = View(nodes["api"], nodes["db"], frozenset(roles), frozenset(), roles, services=nodes)
+    for name, own in nodes.items():
+        assert {target.nodes_of("leader", view.of(name), Random(seed)) for seed in range(9)} == {
+            own
+        }

@@ -84,3 +84,10 @@ def test_broken_and_half_written_folders_are_listed_as_unfinished(tmp_path: Path
 def test_index_of_nothing_is_a_page(tmp_path: Path) -> None:
     path = report.index(tmp_path / "none")
     assert "No run yet" in path.read_text()
+
+
+def test_the_page_lists_the_assertions_that_no_run_of_the_night_saw(tmp_path: Path) -> None:
+    run(tmp_path, "a", "2026-01-01T10:00:00+00:00", reached={"<x>": "never true", "y": "seen"})
+    run(tmp_path, "a", "2026-01-01T10:01:00+00:00", reached={"y": "never reached"})
+    page = report.index(tmp_path).read_text()
+    assert "<li>&lt;x&gt; " in page and "(never true)" in page and "never reached" not in page
