@@ -15,6 +15,7 @@ from msgspec import Struct
 from weaklink.harness import nights
 from weaklink.harness.assertion import unseen
 from weaklink.harness.error import UserError
+from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.nights import Kept, Seen, Tally
 from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.report.words import clean, several
@@ -27,6 +28,7 @@ NOT_SEEN, NOT_TRIED, GONE = "not seen", "not tried", "gone"
 STATES = (NEW, BACK, STILL, NOT_SEEN, NOT_TRIED, GONE)
 
 DUE = 3  # times that a cause should have shown since it was last seen, for it to be gone
+OLD_NEWS = 7  # nights for which a cause that is gone is mentioned
 FORGOTTEN = timedelta(days=90)  # after it was last seen
 
 _OURS = re.compile(r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|explore|replay|maelstrom) .*)")
@@ -112,20 +114,22 @@ class Morning(Struct, frozen=True):
 def morning(results: Path, program: str = "weaklink", unsaved: Tally | None = None) -> Morning:
     """What is to be said of a folder of results. It only reads, and passes over what cannot be
     read. Commands begin with `program`. An `unsaved` tally is counted with those in the folder."""
-    runs = nights.kept(results)
+    with gc_paused():
+        runs = nights.kept(results)
     campaigns = [*nights.tallies(results).values(), *([unsaved] if unsaved else [])]
     tallies = nights.nights(campaigns, runs)
     known: dict[str, Failure] = {}
     with suppress(UserError):
         known = decoded(results / FAILURES, dict[str, Failure])
     folders = {run.folder: results / run.folder for run in runs if run.exit}
-    names = {
-        name: None
-        for night in tallies
-        for name, seen in night.seen.items()
-        if tallies[-1].ended - seen.last < FORGOTTEN
-    }
+    names = {name for night in tallies for name in night.seen}
     causes = [_cause(name, tallies, known.get(name, Failure()), folders, program) for name in names]
+    causes = [
+        cause
+        for cause in causes
+        if tallies[-1].ended - cause.last < FORGOTTEN
+        and any(mark.state != GONE for mark in cause.marks[-OLD_NEWS - 1 :])
+    ]
     causes.sort(key=lambda c: (STATES.index(c.state), c.exit != EXIT_WRONG, -c.runs, c.name))
     never = unseen(tallies[-1].reached) if tallies else {}
     return Morning(tuple(causes), tuple(map(_night, tallies)), tuple(runs), never)
