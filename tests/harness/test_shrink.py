@@ -13,7 +13,9 @@ from weaklink.harness.build import load_plan
 from weaklink.harness.cli import main
 from weaklink.harness.clock import SECOND, duration
 from weaklink.harness.commands import shrink as command
+from weaklink.harness.commands.load import find
 from weaklink.harness.history import History
+from weaklink.harness.outcome import wrongs
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.run import run_plan
 from weaklink.harness.shrink import explicit, shrunk
@@ -104,6 +106,15 @@ def test_a_run_that_hangs_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(command, "run_plan", lambda *_, **__: time.sleep(600))
     tries = command._Tries("", {}, 0, time.monotonic() + 600, longest=0.1, most_ops=1 << 30)
     assert tries(load_plan({"system": "toy", "workload": "register"})) is None
+
+
+def test_a_run_with_more_operations_than_the_first_is_no_gain() -> None:
+    plan = load_plan(find("toy-split-brain")[0], ["time_limit=10s", "expect={}"])
+    first = run_plan(plan, results=None, started=datetime.now(UTC))
+    wrong, end = wrongs(first.results)[0], time.monotonic() + 600
+    for most in (first.ops, first.ops - 1):
+        tries = command._Tries(wrong, {}, 0, end, longest=600, most_ops=most)
+        assert tries.shows(plan) == (most == first.ops)
 
 
 def test_a_shrunk_run_fails_again(
