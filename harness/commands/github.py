@@ -122,7 +122,7 @@ def _publish(
 ) -> dict[str, str]:
     """The addresses of their pictures. GitHub only shows a picture that has one, so they become a
     commit. It is on no branch, and clones do not fetch it."""
-    tree = []
+    tree: list[dict[str, str]] = []
     names = {}
     for cause in causes:
         if data := _png(cause.picture, results):
