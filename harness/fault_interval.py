@@ -82,7 +82,8 @@ def _event(asked: Op, done: Op | None) -> Event:
     value = done.value if done is not None else asked.value
     report = value if isinstance(value, dict) else {}
     kind = kind_of(asked.f)
-    nodes = tuple(str(node) for node in report.get("targets") or ())
+    hit = report.get("targets")  # until it is done, that is the plan's word for them
+    nodes = tuple(map(str, hit)) if isinstance(hit, list | tuple) else ()
     shape = str(report.get("shape") or "") or " ".join(nodes)
     if value is not None and value is not report:  # a history that others recorded
         shape = str(value)

@@ -226,7 +226,7 @@ def _touching(steps: Sequence[Traced], call: Call, node: NodeId) -> Iterator[tup
     part = f"[{call.invoke.key}]"
     for i in reversed(range(len(steps))):
         if steps[i].node == node and any(part in name for name in steps[i].changes):
-            yield i, f"changes key {call.invoke.key}"
+            yield i, ""  # no claim: the number may be a version's
 
 
 def _restarts(steps: Sequence[Traced], nodes: set[NodeId]) -> Iterator[tuple[int, str]]:
