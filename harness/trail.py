@@ -105,12 +105,11 @@ def load_trail(folder: Path) -> Trail | None:
     return decoded(folder / FILE, Trail) if (folder / FILE).exists() else None
 
 
-def to_invariant(steps: Sequence[Traced], suspects: Sequence[int], sentence: str) -> dict[int, str]:
+def to_invariant(steps: Sequence[Traced], last: int, sentence: str) -> dict[int, str]:
     """The steps that led to a broken invariant, each with why it is shown. It held before the
-    `suspects`, and `sentence` says what is wrong."""
+    `last` one, and `sentence` says what is wrong."""
     what = sentence.partition("; the run was stopped")[0]
     words = re.findall(r"[\w-]+", what)
-    last = min(suspects, key=lambda i: ([*words, steps[i].node].index(steps[i].node), -i))
     nodes = {steps[last].node} | {step.node for step in steps}.intersection(words)
     chosen = {last: f"after this step: {what}"}
     _add(chosen, _chain(steps, last))

@@ -78,7 +78,7 @@ def retrace(
     if first.violation and not violation:
         return None
     if violation and traced:
-        chosen = to_invariant(traced, tracer.suspects, violation)
+        chosen = to_invariant(traced, tracer.suspect, violation)
         for step in traced:  # it may have ended sooner, since it was checked more often
             step.is_late |= step.time > traced[-1].time - FLIGHT
     else:
@@ -88,14 +88,14 @@ def retrace(
 
 class _Tracer:
     """Stands in for a system and its invariants. Within `spans` of time it keeps the `steps` of all
-    cores, and checks the invariants after each. `suspects` are the last steps that they saw."""
+    cores, and checks the invariants after each. `suspect` is the last step that they saw."""
 
     def __init__(self, setup: Setup, steps: Steps, spans: Sequence[tuple[Nanos, Nanos]]) -> None:
         self._system, self.unwrapped = setup.system, plain(setup.system)
         self._invariants = setup.system.invariants()
         self._spans, self._end = spans, max(end for _, end in spans)
         self.steps: list[Traced] = []
-        self.suspects = [0]
+        self.suspect = 0
         self._unchecked: dict[NodeId, int] = {}  # the last step of each node
         self._cores: dict[NodeId, Any] = {}  # the last incarnation of each
         self._fields: dict[NodeId, Fields] = {}  # after its last step, if that was watched
@@ -119,10 +119,16 @@ class _Tracer:
         return self
 
     def check(self, cores: Mapping[NodeId, Core]) -> None:
-        """See Invariants. A node that waits for its disk is not among the cores."""
-        fresh = [self._unchecked.pop(name) for name in cores if name in self._unchecked]
-        self.suspects = fresh or self.suspects
-        self._invariants.check({name: cast(_Tap, tap).core for name, tap in cores.items()})
+        """See Invariants. A node that waits for its disk is not among the cores, so several steps
+        may be new at once. They are added one by one: the latest first, since it did not wait."""
+        fresh = sorted(cores.keys() & self._unchecked, key=self._unchecked.__getitem__)
+        while True:
+            if fresh:
+                self.suspect = self._unchecked.pop(fresh.pop())
+            seen = {name: cast(_Tap, tap).core for name, tap in cores.items() if name not in fresh}
+            self._invariants.check(seen)
+            if not fresh:
+                return
 
     def step(self, tap: _Tap, step: Traced, now: Nanos, call: Callable[[], Any]) -> Any:
         """Call a core, and return its effects. Restarts are always watched."""
@@ -145,7 +151,7 @@ class _Tracer:
         try:
             effects = self._profiled(step, call)
         except BaseException:
-            self.suspects = [number]
+            self.suspect = number
             raise
         after = self._fields[me] = _fields(core)
         step.changes = _changes(before, after, now) if before else {}

@@ -118,3 +118,8 @@ def test_leaders_that_tell_no_epoch_have_bands_that_end(builder: Any) -> None:
         ("leader n2", 30, 50),
         ("leader n3", 60, 100),
     ]
+
+
+def test_fault_that_is_not_done_yet_has_hit_no_nodes() -> None:
+    asked = Op(0, MS, NEMESIS, "info", "start-move", {"package": "move", "targets": "one"})
+    assert [(event.target, event.nodes) for event in events(History([asked]))] == [("one", ())]

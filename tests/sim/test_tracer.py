@@ -54,6 +54,18 @@ def test_a_forgotten_vote_is_traced_from_the_request_to_the_restart(
     assert vote.cause and "Election._stand" in steps[vote.cause - 1].ran
 
 
+def test_a_step_that_waited_for_the_disk_is_blamed_and_not_one_that_came_meanwhile(
+    tmp_path: Path, undrawn: None
+) -> None:
+    words = {
+        "system": {"name": "craq", "chains": 2, "bug": "move-twice"},
+        "workload": {"name": "cas-register", "keys": 12},
+        "nemesis": [{"fault": "move", "interval": "300ms", "slots": 16}],
+    }
+    steps = steps_of(ran(tmp_path, **words, seed=1, nodes=6, concurrency=12, rate=120))
+    assert "Takeover" in min(steps, key=lambda step: step.rank).got
+
+
 def test_an_invariant_is_traced_also_where_the_plan_expects_it_to_break(
     tmp_path: Path, undrawn: None
 ) -> None:
