@@ -79,7 +79,9 @@ class Kept:
             return Result(INVALID, cause + words, data, headline=said)
         first, *others = touched
         drawn = anomaly(history, first, others[:LISTED], (), cause, first if is_ok(first) else None)
-        return Result(INVALID, cause, data, (replace(drawn, name=broken.name, headline=said),))
+        alike = tuple(c.invoke.index for c in others[:LISTED] if c.invoke.f == first.invoke.f)
+        drawn = replace(drawn, name=broken.name, headline=said, alike=alike)
+        return Result(INVALID, cause, data, (drawn,))
 
 
 class Judged:

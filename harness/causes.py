@@ -234,13 +234,16 @@ def _story(course: _Course, tallies: Sequence[Tally], since: datetime, runs: int
         return [*story, f"No run of {plans} passed." if is_run else f"None of {plans} was run."]
     failed, passed = course.failed.total(), course.since.total()
     if passed:
-        story.append(f"Since then {several(passed, 'run')} of its plans passed.")
-        story.append(f"Before, it showed in {failed:,} of {failed + course.passed.total():,}.")
-    if retried:
-        how = "passes now" if is_mended else "now fails in another way, or gets no verdict"
-        story.append(f"The plan that showed it {how}.")
+        before = several(failed + course.passed.total(), "fresh run")
+        story.append(f"It used to show in {failed:,} of {before} of its plans.")
+        story.append(f"Since then {passed:,} passed.")
+    if is_mended:
+        story.append("The plan that showed it passes now.")
+    elif retried:
+        story.append(f"The plan that showed it had {several(len(retried), 'run')} without it,")
+        story.append(f"but {sum(map(bool, retried)):,} failed in another way or got no verdict.")
     if course.state == NOT_SEEN and course.due() < DUE:
-        story.append("That is too few runs to call it gone.")
+        story.append("Too few runs have passed to call it gone.")
     return story
 
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from weaklink.harness.assertion import Reached
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Quote, Result
-from weaklink.harness.reason import reason
+from weaklink.harness.reason import LOOKED_AT, reason
 from weaklink.harness.situations import Situation
 
 EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_USAGE, EXIT_BROKEN = 0, 1, 2, 254, 255
@@ -32,8 +32,6 @@ FIXED = frozenset({"faults"})  # checkers whose expectation no plan can change
 OF_THE_END = frozenset({"convergence", "availability"})  # checkers of runs that went on to theirs
 _OF_THE_CODE = ("invariants", "nodes")  # checkers whose causes are in the words of the system
 
-# Characters of a cause that are looked at: it may end in a log, whose lines may be of any length.
-_LOOKED_AT = 2_000
 _LONGEST = 160  # characters of a headline
 
 
@@ -182,7 +180,7 @@ def gist(cause: str) -> str:
 
 def _shortened(text: str) -> str:
     """The text on one line, cut between two words where it is too long for a headline."""
-    line = " ".join(text[:_LOOKED_AT].split())
+    line = " ".join(text[:LOOKED_AT].split())
     return line if len(line) <= _LONGEST else line[: _LONGEST - 3].rsplit(" ", 1)[0] + "..."
 
 
@@ -199,8 +197,9 @@ def decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
     """What came out otherwise than expected, by name, without what says no more: a broken invariant
     ended the run, and beside what is wrong it does not matter what nobody knows."""
 
-    def says_less(name: str) -> tuple[bool, bool, str]:
-        return results[name].verdict != INVALID, name in OF_THE_END, name
+    def says_less(name: str) -> tuple[bool, bool, bool, str]:
+        one = results[name]  # whose anomalies, if any, say what happened to the data
+        return one.verdict != INVALID, name in OF_THE_END, not one.anomalies, name
 
     names = sorted(results, key=says_less)
     wrong = {name: results[name] for name in names if results[name].exit}

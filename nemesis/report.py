@@ -16,7 +16,7 @@ NOTHING_TO_HEAL = "nothing to heal"
 
 # Proofs of single nodes, as the counts they add up to.
 _CHANGED = {"remove-node": "removed", "add-node": "added"}
-_COUNTED = {("signal", 9): "killed", ("state", "stopped"): "stopped"}
+_COUNTED = {("signal", 9): "killed", ("signal", 15): "terminated", ("state", "stopped"): "stopped"}
 
 
 def started(

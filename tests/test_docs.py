@@ -132,7 +132,7 @@ def test_command_works(command: Command, reader: Path) -> None:
 
 def shape(text: str) -> str:
     """A text without its figures, some of which are times, and without how slow a machine is."""
-    return re.sub(r"\d[\d.,]*", "0", text).replace(" until time was over", "")
+    return re.sub(r"\d[\d.,]*", "0", text).replace(", before time ran out", "")
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=name)

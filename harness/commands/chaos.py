@@ -160,7 +160,8 @@ class _Campaign:
         if report is not None:
             junit.write(report, [])  # what cannot be written is said now, not when all is over
         results = self._flags.results
-        self._tally.campaigns = [f"{command} {hands.shard}".strip()]
+        if self._end > self._begun:  # else it is one run, as we say to repeat it: no new night
+            self._tally.campaigns = [f"{command} {hands.shard}".strip()]
         saved = failures.saved(results, plans) if self._flags.seed is None else ()
         work = self._work(saved, iter(fresh), len(plans))
         do = partial(_do, results, self._keep)

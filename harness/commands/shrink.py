@@ -124,18 +124,18 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
     outcome, shown = _ran(small, again, results, tries)
     before = _size(len(explicit(plan, stored.history)), ops)
     after = _size(_faults(small, outcome), outcome.ops)
-    if (choices := small.options.get("choices")) is not None:
-        made = len(decode(contents(folder / CHOICES))) if (folder / CHOICES).exists() else 0
-        before += f" with {several(made, 'choice')} of the schedule"
-        after += f" with {len(choices) or 'none'}"
+    choices = small.options.get("choices")
     runs = several(tries.count, "run")
     gain = f"from {before} to {after}, by {runs}"
-    if not tries.best or after == before:
+    if not tries.best or (after == before and choices is None):
         gain = f"nothing smaller was found in {runs}"
     elif outcome.ops > ops:  # live, where no two runs are alike
         gain = f"no shorter run was found in {runs} (this one has {after})"
     if not is_smallest:
-        gain += " until time was over"
+        gain += ", before time ran out"
+    if choices is not None:
+        made = len(decode(contents(folder / CHOICES))) if (folder / CHOICES).exists() else 0
+        gain += f"; {len(choices) or 'none'} of {made:,} random delays and switches remain"
     if small.driver == "live":  # another time it may come out otherwise
         gain += f"; fails in {shown} of {AGAIN} runs"
     elif not shown and outcome.exit != EXIT_BROKEN:

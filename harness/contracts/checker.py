@@ -129,6 +129,7 @@ class Anomaly(Struct, frozen=True):
     attempts: tuple[Attempt, ...] = ()
     more: int = 0
     until: Nanos | None = None
+    alike: tuple[int, ...] = ()  # others of the core of which `name` is true as well
     headline: str = ""
 
     @property

@@ -445,6 +445,9 @@ class _Builder:
             name, default = match[2], match[3]
             if name not in self.environ and default is None:
                 self.wrong(place, field, f"the environment has no variable {name!r}")
+            if self.environ.get(name) == "...":  # as in the commands that we print
+                what = f"put its value in place of the dots in {name}=..., or leave that word out"
+                self.wrong(place, field, f"{what} if the variable is set already")
             return self.environ.get(name, default or "")
 
         return _VARIABLE.sub(value, text)

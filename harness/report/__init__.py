@@ -39,9 +39,11 @@ def draw(
     `told`, what else is to be known of the run, at the end. Returns a note for each picture that
     could not be drawn: that never raises, and never changes a verdict.
     """
+    from weaklink.harness.outcome import decisive
     from weaklink.harness.report import brief, gallery, latency, page, panels, rate, timeline
     from weaklink.harness.report.notes import Notes
 
+    results = {name: results[name] for name in (*decisive(judged), *results) if name in results}
     notes = Notes()
     faults: list[FaultInterval] = []
     notes.try_("the faults", lambda: faults.extend(panels.background(history)))

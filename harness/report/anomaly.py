@@ -191,7 +191,8 @@ class _Picture:
         is_core, is_wrong = index in self.core, index == self.anomaly.at
         colour = OUTCOME_COLOURS[outcome(bar.call)]
         half = _BAR / 2 if is_core else _BAR / 2 - 3
-        edge, line = (RED, 2.6) if is_wrong else (INK, 1.1) if is_core else ("none", 0.0)
+        is_red = is_wrong or index in self.anomaly.alike
+        edge, line = (RED, 2.6) if is_red else (INK, 1.1) if is_core else ("none", 0.0)
         is_loose = index in self.anomaly.forgotten and not is_wrong
         alpha = 1.0 if is_core else 0.45
         order = 4.0 if is_wrong else 3.0 if is_core else 2.0

@@ -270,6 +270,7 @@ def _operations(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
 ) -> tuple[Operation, ...]:
     places, told = dict(anomaly.places), []
+    wrong = clean(anomaly.name) or "cannot be placed"
     for i in core_of(anomaly, calls, OPERATIONS):
         call = calls[i]
         position = call.completion.position if call.completion else UNSET
@@ -283,7 +284,7 @@ def _operations(
                 outcome=outcome(call),
                 when=within(call),
                 position=places.get(i) or ("" if position in (UNSET, None) else _at(position)),
-                wrong=(clean(anomaly.name) or "cannot be placed") if i == anomaly.at else "",
+                wrong=wrong if i in (anomaly.at, *anomaly.alike) else "",
                 moment=_moment(history, faults, call.invoke.time, _end(call)),
             )
         )

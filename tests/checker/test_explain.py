@@ -420,9 +420,9 @@ def test_who_led_is_told_for_each_group() -> None:
     ]  # fmt: skip
     history = merged(lines, ok(10, 11, 0, "read", None))
     assert [(band.start // MS, band.end // MS, band.label) for band in reigns(history)] == [
-        (0, 5, "chain 0, epoch 1: leader n1"),
-        (5, 11, "chain 0, epoch 2: leader n2"),
-        (9, 11, "chain 2, epoch 1: head n4"),
+        (0, 5, "group 0, epoch 1: leader n1"),
+        (5, 11, "group 0, epoch 2: leader n2"),
+        (9, 11, "group 2, epoch 1: head n4"),
     ]
 
 

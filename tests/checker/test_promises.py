@@ -105,3 +105,9 @@ def test_headline_counts_in_the_users_own_nouns() -> None:
     lost, twice = (judged(LATE, *orders, answer(9, found)) for found in ([2], [1, 2, 2]))
     assert lost.anomalies[0].headline == f"1 of 2 acknowledged orders lost{breaks}"
     assert twice.anomalies[0].headline == f"1 of 3 orders duplicated{breaks}"
+
+
+def test_all_that_are_missing_are_marked() -> None:
+    orders = [*order(0, 1, 1, ok), *order(1, 2, 2, ok), *order(2, 3, 3, ok)]
+    (anomaly,) = judged(LATE, *orders, answer(9, [2])).anomalies
+    assert len(anomaly.alike) == 1 and {anomaly.at, *anomaly.alike} == {*anomaly.core}

@@ -102,9 +102,9 @@ def test_the_story_says_since_when_how_often_and_why(tmp_path: Path) -> None:
     assert cause(tmp_path).story == "Seen in 1 run, first on 4 Jan, 23:30."
     campaign(tmp_path, 24, {"a": NEVER}, retried={LOST: [0] * 5})
     assert cause(tmp_path).story == (
-        "Seen in 1 run, last on 4 Jan, 23:30. Since then 100 runs of its plans passed. Before, "
-        "it showed in 1 of 100. The plan that showed it passes now. "
-        "That is too few runs to call it gone."
+        "Seen in 1 run, last on 4 Jan, 23:30. It used to show in 1 of 100 fresh runs of its plans. "
+        "Since then 100 passed. The plan that showed it passes now. "
+        "Too few runs have passed to call it gone."
     )
     campaign(tmp_path, 48, {"a": RARELY, "b": OFTEN})
     assert cause(tmp_path).story == (

@@ -83,6 +83,12 @@ def test_a_campaign_in_which_all_passes_has_its_page() -> None:
     assert "<h1>Nothing failed</h1>" in Path("results/index.html").read_text()
 
 
+def test_one_run_that_is_repeated_by_its_command_begins_no_new_night() -> None:
+    for budget in ("1ms", "0s"):
+        assert main(["chaos", "split.yaml", "--seed", "0", "--budget", budget]) == 1
+        assert "<h1>1 new</h1>" in Path("results/index.html").read_text()
+
+
 def test_what_cannot_be_remembered_is_told_all_the_same(capsys: Output) -> None:
     Path("results").touch()
     assert main(["chaos", "split.yaml", "--budget", "0s"]) == 1

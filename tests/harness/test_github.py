@@ -297,7 +297,7 @@ def test_a_stranger_copies_the_workflow_and_has_three_nights(github: GitHub) -> 
     flow = (ROOT / "docs/examples/weaklink.yml").read_text()
     for old, new in {
         "git+https://github.com/OWNER/weaklink": f"git+file://{ROOT}",
-        "--budget 30m": "--driver sim --seed 0 --budget 0s",  # one run, on any machine
+        "--budget 30m": "--driver sim --seed 0 --budget 1ms",  # one run, on any machine
         "--pictures  #": "--pictures --issues  #",
         "env.HUNT }}\n": 'env.HUNT }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n',
     }.items():

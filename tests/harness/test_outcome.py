@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.outcome import Judged, each_once, wrongs
+from weaklink.harness.outcome import Judged, each_once, headline, wrongs
 
 
 def of(verdict: str, cause: str | None, expected: str = "valid", name: str = "linearizable") -> str:
@@ -169,3 +169,9 @@ def test_what_held_against_expectation_says_less_than_what_did_not() -> None:
     held, stale = Judged("valid", "invalid"), Judged("invalid", "valid", "it is old")
     assert wrongs({"invariants": held}) == ("invariants: it is valid",)
     assert wrongs({"invariants": held, "linearizable": stale})[0] == "linearizable: it is old"
+
+
+def test_what_happened_to_the_data_comes_before_what_a_node_says_of_it() -> None:
+    said = Judged("invalid", "valid", "an assertion failed")
+    lost = Judged("invalid", "valid", "3 of 9 missing", anomalies=("3 of 9 missing",))
+    assert headline({"assertions": said, "each job is done": lost}) == "3 of 9 missing"

@@ -8,6 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from weaklink.harness.cli import main
+from weaklink.harness.error import PlanError
 from weaklink.harness.op import NEMESIS, WATCH, Op
 from weaklink.harness.plan.read import read_plan
 from weaklink.harness.secrecy import Secrets
@@ -109,6 +110,11 @@ def test_a_word_is_hidden_neither_within_others_nor_in_faults_and_roles() -> Non
         Op(0, 0, NEMESIS, "info", "kill", "leader"),
     ):
         assert secrets.hidden_op(op) == op
+
+
+def test_the_dots_of_a_printed_command_are_not_taken_for_the_secret() -> None:
+    with pytest.raises(PlanError, match="in place of the dots in X="):
+        secrets_of("{command: [app, '${X}']}", X="...")
 
 
 def test_no_file_is_changed_outside_the_run() -> None:

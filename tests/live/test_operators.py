@@ -39,7 +39,7 @@ def test_rolling_restart_loses_nothing(tmp_path: Path) -> None:
     came = run(tmp_path, fault)
     assert came.exit == 0
     restarts = came.results["faults"].data["restart"]
-    assert restarts["signal 15"] == restarts["installed"] > 0
+    assert restarts["terminated"] == restarts["installed"] > 0
 
 
 @pytest.mark.real

@@ -163,7 +163,7 @@ def test_faults_of_simulated_programs_are_proved(
     told = results["faults"].data
     assert results["faults"].verdict == "valid", results["faults"]
     assert told["clock bump-clock"]["moved_ms"] == told["clock bump-clock"]["off_ms"] == 30_000
-    assert told["restart"]["signal 15"] > 0 and told["upgrade"]["signal 15"] > 0
+    assert told["restart"]["terminated"] > 0 and told["upgrade"]["terminated"] > 0
     assert told["disk slow-disk"]["slowed"] > 0 and told["disk fill-disk"]["refused"] > 0
 
 
