@@ -82,6 +82,10 @@ class Listener:
         lines: list[Op] = []
         for node, count in self._growth.save().items():
             lines += logged(self._folder, node, self._rules[node], count)
+            if node in self._growth.emptied and self._rules[node].never:
+                why = f"{node} emptied its log, so a forbidden line may be lost"
+                how = "in a script, write >&2 instead of > /dev/stderr"
+                lines.append(seen(LOGGED, None, node=node, error=f"{why}: {how}"))
         told: set[tuple[str, str, bool | None]] = set()
         for asserted in self._asserted:
             for one, at in asserted.found.values():

@@ -82,9 +82,11 @@ def _by_own_times(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]]:
 
 
 class Growth:
-    """Notes when the logs of these nodes grow, while a run goes on."""
+    """Notes when the logs of these nodes grow, while a run goes on. `emptied` are the nodes whose
+    log has lost lines: `echo > /dev/stderr` is enough for that."""
 
     def __init__(self, folder: Path, nodes: Iterable[NodeId]) -> None:
+        self.emptied: set[NodeId] = set()
         self._logs = {node: str(folder / node / LOG) for node in nodes}
         self._marks: dict[NodeId, _Marks] = {node: [(0, 0)] for node in self._logs}
 
@@ -92,7 +94,10 @@ class Growth:
         """Note how many bytes each log has now."""
         for node, marks in self._marks.items():
             with suppress(OSError):
-                if (size := os.stat(self._logs[node]).st_size) > marks[-1][0]:
+                if (size := os.stat(self._logs[node]).st_size) < marks[-1][0]:
+                    self.emptied.add(node)
+                    del marks[1:]
+                if size > marks[-1][0]:
                     marks.append((size, now))
 
     def save(self) -> dict[NodeId, int | None]:

@@ -122,6 +122,23 @@ def test_a_forbidden_line_counts_unless_it_is_excepted_or_comes_after_the_end(
     ]
 
 
+def test_a_log_that_was_emptied_does_not_pass_and_what_follows_is_still_searched(
+    tmp_path: Path,
+) -> None:
+    listener = listening(tmp_path, Logs(never=("panic", "oops")))
+    log = tmp_path / "n1" / "node.log"
+    log.write_text("starting\nserving\npanic: nil\n")
+    listener.look(5)
+    log.write_text("starting\n")  # echo starting > /dev/stderr
+    listener.look(8)
+    append(log, "oops\n")
+    listener.look(9)
+    append(log, "oops, while it is ended\n")
+    found, lost = listener.close()
+    assert (found.value["at"], found.value["count"]) == (9, 1)
+    assert lost.error.startswith("n1 emptied its log")
+
+
 def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
     tmp_path: Path,
 ) -> None:
