@@ -108,11 +108,14 @@ def nearest(word: str, known: Sequence[str] | set[str] | frozenset[str]) -> str:
     return f"did you mean {close[0]!r}?" if close else f"one of {', '.join(sorted(known))}"
 
 
+CUT = " ... "  # in place of the middle of a text; harness/secrecy.py looks on both sides of it
+
+
 def shortened(text: str, most: int = 400) -> str:
     """What a message shows of a text that a program wrote: of a very long one both ends.
 
     >>> shortened("a" * 9 + "b" * 9, 11)
     'aaa ... bbb'
     """
-    half = (most - 5) // 2
-    return text if len(text) <= most else f"{text[:half]} ... {text[-half:]}"
+    half = (most - len(CUT)) // 2
+    return text if len(text) <= most else f"{text[:half]}{CUT}{text[-half:]}"

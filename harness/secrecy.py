@@ -16,14 +16,23 @@ from urllib.parse import quote, quote_plus, unquote
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.harness.error import CUT
 from weaklink.harness.op import ASSERTION, LOGGED, NEMESIS, Op
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.plan.tree import values_in
+from weaklink.harness.store import LOG
 
 T = TypeVar("T")
 
 SHORTEST = 6  # characters: a shorter value, like a number, is also found where it is not meant
 _IN_URL = re.compile(r"://[^/:@\s]*:([^/\s]+)@")  # a password
+# What else is escaped in the JSON of Go, of Gson, of .NET and of PHP.
+_ESCAPES = (
+    {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&"},
+    {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&='"},
+    {ord(sign): f"\\u{ord(sign):04X}" for sign in "<>&+'`"},
+    {ord("/"): "\\/"},
+)
 
 
 class Secrets:
@@ -52,16 +61,23 @@ class Secrets:
         return self._hidden(value) if self else value
 
     def hidden_op(self, op: Op) -> Op:
-        """The line without secrets. Faults and roles are told in our own words, which stay."""
-        is_ours = op.process == NEMESIS or op.f == "role"
-        value = op.value if is_ours else self._hidden(op.value)
-        if op.f in (LOGGED, ASSERTION) and not op.is_client and op.value:  # its keys are ours
-            value = dict(zip(op.value, self._hidden([*op.value.values()]), strict=True))
+        """The line without secrets. Our own words stay, since checkers go by them: roles, the keys
+        of what nodes said, the kind of an assertion, and most of what is told of a fault."""
+        value = op.value
+        if op.process == NEMESIS:
+            theirs = ("why", "shape") if op.f == "run" else ("why",)  # its command
+            if isinstance(value, dict):
+                value = {k: self._hidden(v) if k in theirs else v for k, v in value.items()}
+        elif op.f in (LOGGED, ASSERTION) and not op.is_client and value:
+            value = {k: v if k == "kind" else self._hidden(v) for k, v in value.items()}
+        elif op.is_client or op.f != "role":
+            value = self._hidden(value)
         error, observed = self._hidden((op.error, op.observed))
         return replace(op, value=value, error=error, observed=observed)
 
     def _hidden(self, value: Any) -> Any:
         if isinstance(value, str):
+            value = self._hidden_at_cuts(value) if CUT in value else value
             return self._in_text.sub(lambda found: self._names[found[0]], value)
         if type(value) in (list, tuple):
             return type(value)(map(self._hidden, value))
@@ -70,6 +86,22 @@ class Secrets:
         if isinstance(value, Struct):
             return replace(value, **{k: self._hidden(v) for k, v in asdict(value).items()})
         return value
+
+    def _hidden_at_cuts(self, text: str) -> str:
+        """A text that was `shortened` may have a secret's start before a cut, and its end after."""
+        pieces = text.split(CUT)
+        for place in range(1, len(pieces)):
+            before, after = pieces[place - 1 : place + 1]
+            starts, ends = [(0, "")], [(0, "")]
+            for form, name in self._names.items():
+                if before[-SHORTEST:] in form or after[:SHORTEST] in form:
+                    sizes = range(SHORTEST, len(form) + 1)
+                    starts += [(size, name) for size in sizes if before.endswith(form[:size])]
+                    ends += [(size, name) for size in sizes if after.startswith(form[-size:])]
+            (start, first), (end, second) = max(starts), max(ends)
+            pieces[place - 1] = before[: len(before) - start] + first
+            pieces[place] = second + after[end:]
+        return CUT.join(pieces)
 
     def hide_in(self, files: Iterable[Path]) -> None:
         """Take them out of these files. A binary file gets stars instead, and keeps its length. One
@@ -84,15 +116,12 @@ class Secrets:
 
     def _hide_in(self, path: Path) -> None:
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-            if not self._in_bytes.search(data):
+            if path.name != LOG and not self._in_bytes.search(data):  # ours has shortened texts
                 return
-            is_binary = data.find(b"\0") >= 0
-
-            def instead(found: re.Match[bytes]) -> bytes:
-                name = self._names[os.fsdecode(found[0])].encode()
-                return b"*" * len(found[0]) if is_binary else name
-
-            changed = self._in_bytes.sub(instead, data)
+            if data.find(b"\0") >= 0:
+                changed = self._in_bytes.sub(lambda found: b"*" * len(found[0]), data)
+            else:
+                changed = os.fsencode(self._hidden(os.fsdecode(data[:])))
         mode = path.stat().st_mode
         path.unlink()  # it may have another name outside the run's folder
         path.write_bytes(changed)
@@ -108,9 +137,11 @@ def _parts(value: str) -> Iterator[str]:
 
 
 def _forms(text: str) -> set[str]:
-    """As it is, in JSON, in Python's `repr`, and in a URL."""
-    escaped = json.dumps(text), json.dumps(text, ensure_ascii=False), repr(text)
-    return {text, *(it[1:-1] for it in escaped), quote(text), quote(text, ""), quote_plus(text)}
+    """As it is, in JSON, in Python's `repr`, in a shell's quotes, and in a URL."""
+    in_json = [json.dumps(text, ensure_ascii=is_ascii)[1:-1] for is_ascii in (True, False)]
+    in_json += [it.translate(escapes) for it in in_json for escapes in _ESCAPES]
+    in_quotes = repr(text)[1:-1], text.replace("'", "'\"'\"'")
+    return {text, *in_json, *in_quotes, quote(text), quote(text, ""), quote_plus(text)}
 
 
 def _pattern(text: str) -> str:

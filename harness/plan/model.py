@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
@@ -185,6 +186,18 @@ def exact(time: Nanos) -> str:
     return f"{time}ns"
 
 
+def lasting(field: str) -> str:
+    """What a field is called among a plan's `variables`. Faults change places when a plan is made
+    smaller, and the patterns for logs are gathered from several places.
+
+    >>> lasting(".nemesis.3.command.1"), lasting(".system.logs.never.0"), lasting(".options.a")
+    ('.nemesis.command.1', '.logs', '.options.a')
+    """
+    if re.search(r"\.logs(\.services\.[^.]+)?\.(never|except)(\.\d+)?$", field):
+        return ".logs"
+    return re.sub(r"^\.nemesis\.\d+", ".nemesis", field)
+
+
 def _plain(value: Any, variables: Mapping[tuple[str, str], str], field: str = "") -> Any:
     """Only what YAML knows; the values of variables as they were written. `${` of others is
     doubled, so that it is not taken for a variable."""
@@ -192,7 +205,7 @@ def _plain(value: Any, variables: Mapping[tuple[str, str], str], field: str = ""
         return {str(k): _plain(v, variables, f"{field}.{k}") for k, v in value.items()}
     if isinstance(value, (list, tuple)):
         return [_plain(v, variables, f"{field}.{i}") for i, v in enumerate(value)]
-    if written := variables.get((field, str(value))):
+    if written := variables.get((lasting(field), str(value))):
         return _Quoted(written) if isinstance(value, str) else written
     if isinstance(value, str):
         return value.replace("${", "$${")

@@ -28,6 +28,7 @@ from weaklink.harness.plan.model import (
     Named,
     Plan,
     Require,
+    lasting,
 )
 from weaklink.harness.plan.tree import (
     Mistake,
@@ -163,12 +164,19 @@ def _kept_as_written(tree: Tree, system: str, values: dict[str, Any]) -> dict[tu
     if values["system"].name != system:  # it has become a service
         home += f".services.{ALONE}" + (f".{system}" if system != PROGRAM else "")
     fields = {"options": ".options", "promises": ".promises"}
+    others = r"\.logs$|\.nemesis\.command\b"
     if is_own(system) or values["system"].name in (PROGRAM, SERVICES):
         fields["system"] = home
+        others += r"|\.nemesis\.to\b"
     if values["workload"].name == OPERATIONS:
         fields["workload"] = ".workload"
-    return {
-        (field, value): written
+    kept = {
+        (lasting(field), value): written
+        for (field, value), written in tree.variables().items()
+        if re.match(others, lasting(field))
+    }
+    return kept | {
+        (lasting(field), value): written
         for key in fields.keys() & tree.value.keys()
         for (field, value), written in tree.value[key].variables(fields[key]).items()
         if not (field in (home, f"{home}.name") or _TO_JUDGE.match(field))

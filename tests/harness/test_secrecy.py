@@ -6,9 +6,12 @@ from pathlib import Path
 from urllib.parse import quote
 
 import pytest
+from msgspec.structs import replace
 
 from weaklink.harness.cli import main
-from weaklink.harness.op import NEMESIS, WATCH, Op
+from weaklink.harness.error import shortened
+from weaklink.harness.op import ASSERTION, NEMESIS, WATCH, Op, seen
+from weaklink.harness.plan.model import dump_plan
 from weaklink.harness.plan.read import read_plan
 from weaklink.harness.secrecy import Secrets
 
@@ -19,6 +22,7 @@ from urllib.parse import quote
 
 token = os.environ["KEY"]
 print("starting with", sys.argv, repr(token), quote(token), open("app.conf").read(), flush=True)
+print("x" * 235, token, "y" * 500, flush=True)
 with open(sys.argv[2] + "/db", "wb") as file:
     file.write(b"\\0\\1" + token.encode() + b"\\2")
 if os.environ["DIES"] == "yes":
@@ -47,6 +51,8 @@ promises:
   - nobody is known:
       always:
         {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", finds: nothing}
+logs: {never: ["${TOKEN}"]}
+nemesis: [{fault: run, command: [sh, -c, 'echo "$0"; exit 1', "${TOKEN}"], at: 100ms}]
 time_limit: 300ms
 recovery: 100ms
 """
@@ -109,6 +115,45 @@ def test_a_word_is_hidden_neither_within_others_nor_in_faults_and_roles() -> Non
         Op(0, 0, NEMESIS, "info", "kill", "leader"),
     ):
         assert secrets.hidden_op(op) == op
+
+
+def test_the_kind_of_an_assertion_is_not_hidden() -> None:
+    secrets = secrets_of("{command: [app, '${SYNC}']}", SYNC="sometimes")
+    op = seen(ASSERTION, {"kind": "sometimes", "holds": False}, node="n1")
+    assert secrets.hidden_op(op) == op
+
+
+def test_no_end_of_a_secret_is_left_where_a_text_is_shortened() -> None:
+    token = "AbCdEfGhIjKlMnOpQrStUvWxYz"
+    secrets = secrets_of("{command: [app, '${X}']}", X=token)
+    for before in range(40):
+        said = secrets.hidden(shortened("." * before + token + "." * (40 - before), 45))
+        assert not any(token[start : start + 6] in said for start in range(len(token) - 5))
+    Path("weaklink.log").write_text(shortened(f"a {token} b", 25))
+    secrets.hide_in([Path("weaklink.log")])
+    assert Path("weaklink.log").read_text() == "a ${X} ... ${X} b"
+
+
+def test_a_secret_is_known_in_the_json_of_other_languages() -> None:
+    secrets = secrets_of("{command: [app, '${X}']}", X="a&b+c/d=")
+    go, gson = r"a\u0026b+c/d=", r"a\u0026b+c/d\u003d"
+    dotnet, php = r"a\u0026b\u002Bc/d=", r"a&b+c\/d="
+    assert secrets.hidden([go, gson, dotnet, php]) == ["${X}"] * 4
+
+
+def test_faults_and_patterns_keep_their_variables_in_a_smaller_plan() -> None:
+    Path("p.yaml").write_text("""
+system: {command: [app], logs: {never: "${A}"}}
+workload: register
+logs: {never: [panic], except: ["${B}"]}
+nemesis:
+  - kill
+  - {fault: run, command: [migrate, "${C}"]}
+  - {fault: upgrade, to: {environment: {KEY: "${D}"}}}
+""")
+    plan = read_plan(Path("p.yaml"), environ={name: f"9Xq-{name}-live" for name in "ABCD"})
+    saved = dump_plan(replace(plan, nemesis=plan.nemesis[1:]))
+    assert "9Xq" not in saved and all(f"${{{name}}}" in saved for name in "ABCD")
 
 
 def test_no_file_is_changed_outside_the_run() -> None:

@@ -12,7 +12,7 @@ import httpx
 from msgspec import UNSET, Struct, UnsetType
 
 from weaklink.harness.contracts.database import Client, Place, error_text, value_of
-from weaklink.harness.error import WorldError
+from weaklink.harness.error import WorldError, shortened
 from weaklink.harness.op import Op, ok
 from weaklink.systems.external.clients.answer import REFUSALS, Refused, Unsure, granted
 from weaklink.systems.external.clients.template import (
@@ -217,7 +217,7 @@ class HttpClient:
                 path = target._replace(scheme="", netloc="").geturl()
             request["url"] = f"http://{place.at(self._port)}{path}"
         is_certain = 300 <= status < 500 and status != 408
-        raise (Refused if is_certain else Unsure)(f"status-{status}", answer.text[:200])
+        raise (Refused if is_certain else Unsure)(f"status-{status}", shortened(answer.text, 200))
 
     async def _request(
         self, method: str, url: str, headers: Mapping[str, str], **body: Any
@@ -276,7 +276,8 @@ def _read(call: Http, way: str, words: Mapping[str, Any], answer: httpx.Response
         is_empty = call.get and answer.headers.get("content-length") == "0"  # and not cut short
         if _is_missing(call, answer) or (is_empty and way == written(call.value, words)):
             return None
-        what = f"{answer.request.method} {answer.request.url.path}: {answer.text[:200]!r}"
+        said = shortened(answer.text, 200)
+        what = f"{answer.request.method} {answer.request.url.path}: {said!r}"
         raise WorldError(f"there is no {way!r} in the answer to {what}") from None
 
 

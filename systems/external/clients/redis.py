@@ -9,7 +9,7 @@ from typing import Any
 
 from weaklink.harness.contracts.database import Client, Place, error_text
 from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.error import WorldError
+from weaklink.harness.error import WorldError, shortened
 from weaklink.harness.op import Op, ok
 from weaklink.systems.external.clients.answer import Refused, granted
 from weaklink.systems.external.clients.template import READS, TAKES, example, filled, words_of
@@ -128,7 +128,7 @@ class _Connection:
             return int(rest)
         if kind == b"+":
             return rest.decode(errors="replace")
-        raise WorldError(f"{line[:100]!r} is no answer of Redis' protocol")
+        raise WorldError(f"{shortened(repr(line), 100)} is no answer of Redis' protocol")
 
     def close(self) -> None:
         self._writer.close()

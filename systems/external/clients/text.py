@@ -11,6 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.contracts.database import Client, Place, error_text, value_of
+from weaklink.harness.error import shortened
 from weaklink.harness.op import Op, info, ok
 from weaklink.systems.external.clients.answer import REFUSALS, Refused, Unsure, granted
 from weaklink.systems.external.clients.template import (
@@ -128,7 +129,7 @@ class TextClient:
                 return None
             if any(_found(text, line, words) is not None for text in _texts(call.refused)):
                 raise Refused("refused", line)
-            raise Unsure("odd-answer", line[:200])
+            raise Unsure("odd-answer", shortened(line, 200))
         for template in more:
             if template == "{value}" and found.get("size", "").isdecimal():
                 data = await self._reader.readexactly(int(found["size"]))
@@ -137,7 +138,7 @@ class TextClient:
                 line = await self._line()
             part = _found(template, line, {**words, **found})
             if part is None:
-                raise Unsure("odd-answer", line[:200])
+                raise Unsure("odd-answer", shortened(line, 200))
             found |= part
         return found
 
