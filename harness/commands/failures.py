@@ -193,8 +193,9 @@ def told(summary: Morning, failed: Mapping[str, FailedRuns], tried: Collection[s
 
 def forget(results: Path, now: datetime) -> None:
     """Keep a folder of results from growing night after night. The runs that campaigns left are
-    deleted once they are no longer FRESH, but for those that show a cause or hold an example.
-    Failures and tallies are FORGOTTEN later. Runs that were made by other commands stay."""
+    deleted once they are no longer FRESH, but for those that show a cause, or hold an example or
+    the plan of a cause's command. Failures and tallies are FORGOTTEN later. Runs that were made by
+    other commands stay."""
     try:
         ask_inside(results, results / nights.NIGHTS)
         tallies = nights.tallies(results)
@@ -210,9 +211,11 @@ def forget(results: Path, now: datetime) -> None:
             summary = morning(results)
             needed = {cause.folder for cause in summary.causes}
             needed |= {(results / e.plan).parent for one in known.values() for e in one.examples}
+            commands = " ".join(cause.command for cause in summary.causes)
             there = {run.folder for run in summary.runs}  # a tally may name anything
             for path, tally in old.items():
                 left = {results / folder for folder in there.intersection(tally.folders)}
+                needed |= {folder for folder in left if folder.name in commands}
                 for folder in left - needed:
                     delete(folder)
                 if now - tally.ended > FORGOTTEN and not left & needed:

@@ -223,3 +223,11 @@ def test_results_do_not_grow_from_night_to_night(tmp_path: Path) -> None:
     assert example.exists() and own.exists() and outside.exists()
     assert [*json.loads((results / FAILURES).read_text())] == [LOST]
     assert [one.name for one in morning(results).causes] == [LOST]
+
+
+def test_a_smaller_plan_that_the_page_says_to_run_is_not_forgotten(tmp_path: Path) -> None:
+    campaign(tmp_path, 0, {"a": OFTEN})
+    (first,) = tmp_path.glob("a/*")
+    run(tmp_path, 24 * 6, command=f"weaklink run {first}/shrunk.yaml")
+    forget(tmp_path, at(24 * 8))
+    assert str(first) in cause(tmp_path).command and first.exists()
