@@ -52,7 +52,8 @@ def summary(morning: Morning, links: Links, notes: list[str]) -> str:
     """The job's summary in Markdown: the causes, then the nights. There must be a night."""
     states = [cause.state for cause in morning.causes]
     counts = ", ".join(f"{states.count(state)} {state}" for state in dict.fromkeys(states))
-    parts = [f"## Weaklink: {counts or 'nothing failed'}", *(f"> {as_text(n)}" for n in notes)]
+    quiet = "nothing failed" if morning.nights[-1].passed else "no run passed"
+    parts = [f"## Weaklink: {counts or quiet}", *(f"> {as_text(n)}" for n in notes)]
     shown = seen(morning)[:IN_FULL]
     for cause in shown:
         parts += _in_full(cause, links)

@@ -25,7 +25,9 @@ import yaml
 from markdown_it import MarkdownIt
 
 from tests.harness.test_causes import LOST, NEVER, OFTEN, PASS, STALE, START, campaign, run
+from weaklink.harness.causes import morning
 from weaklink.harness.cli import main
+from weaklink.harness.report import github as report
 
 ROOT = Path(__file__).parents[2]
 RESULTS, SUMMARY = Path("results"), Path("summary.md")
@@ -328,3 +330,10 @@ def test_a_stranger_copies_the_workflow_and_has_three_nights(github: GitHub) -> 
 
     failed, summary = a_night("")
     assert not failed and "**Not seen:**" in summary and "Still there" not in summary
+
+
+def test_a_night_in_which_no_run_passed_is_no_good_news(tmp_path: Path) -> None:
+    run(tmp_path, NOW, PASS, exit=2)
+    assert report.summary(morning(tmp_path), report.Links(), []).startswith(
+        "## Weaklink: no run passed"
+    )
