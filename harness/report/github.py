@@ -52,7 +52,8 @@ def summary(morning: Morning, links: Links, notes: list[str]) -> str:
     """The job's summary in Markdown: the causes, then the nights. There must be a night."""
     states = [cause.state for cause in morning.causes]
     counts = ", ".join(f"{states.count(state)} {state}" for state in dict.fromkeys(states))
-    parts = [f"## Weaklink: {counts or 'nothing failed'}", *(f"> {as_text(n)}" for n in notes)]
+    quiet = "nothing failed" if morning.nights[-1].passed else "no run passed"
+    parts = [f"## Weaklink: {counts or quiet}", *(f"> {as_text(n)}" for n in notes)]
     shown = seen(morning)[:IN_FULL]
     for cause in shown:
         parts += _in_full(cause, links)
@@ -129,7 +130,7 @@ def issue(cause: Cause, links: Links) -> Issue:
     """The issue of a cause: how often it was seen, its picture, and its brief."""
     told = as_block(cause.command, "sh")
     if cause.folder is not None:
-        with suppress(UserError):
+        with suppress(UserError, OverflowError):  # it may be damaged
             told = brief.standing_alone(cause.folder).partition("\n\n")[2]  # without its title
     found = f"[A nightly run of Weaklink]({links.run})" if links.run else "Weaklink"
     files = " Its artifact has the files that are named below." if links.run else ""
