@@ -78,7 +78,7 @@ class Dialect(Protocol):
         ...
 
     def place(self, position: Any) -> str:
-        """A position in words: "zxid 1.7"."""
+        """A position in words: "zxid 1:7"."""
         ...
 
     def applied(self, dump: Dump) -> Any:

@@ -11,11 +11,6 @@ from pathlib import Path
 
 from antithesis.assertions import always, sometimes
 
-address, node, data, mood = sys.argv[1:]
-host, port = address.split(":")
-mark = Path(data, "started")
-is_again = mark.exists()
-mark.touch()
 asked = count()
 
 
@@ -37,10 +32,16 @@ class Handler(BaseHTTPRequestHandler):
         """Its log has only what it means to say."""
 
 
-sometimes(False, "pigs fly", {})
-sometimes(is_again, "a node restarts", {})
-always(not (is_again and mood == "broken"), "a node starts once", {"node": node})
-sys.stderr.write("before\n")
-if is_again and mood == "broken":
-    sys.stderr.write("data inconsistency\nafter\n")
-ThreadingHTTPServer((host, int(port)), Handler).serve_forever()
+if __name__ == "__main__":
+    address, node, data, mood = sys.argv[1:]
+    host, port = address.split(":")
+    mark = Path(data, "started")
+    is_again = mark.exists()
+    mark.touch()
+    sometimes(False, "pigs fly", {})
+    sometimes(is_again, "a node restarts", {})
+    always(not (is_again and mood == "broken"), "a node starts once", {"node": node})
+    sys.stderr.write("before\n")
+    if is_again and mood == "broken":
+        sys.stderr.write("data inconsistency\nafter\n")
+    ThreadingHTTPServer((host, int(port)), Handler).serve_forever()

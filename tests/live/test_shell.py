@@ -72,7 +72,7 @@ def test_stale_read_is_seen_and_named_and_sync_repairs_it(token: str) -> None:
     assert len(said) == 13
     stale, silent, fresh = said[7][1], said[8][1], said[11][1]
     assert stale.startswith("old "), output
-    assert re.search(r"n3, zxid 1\.\d+; STALE: /config was changed at zxid \d+\.\d+", stale)
+    assert re.search(r"n3, zxid 1:\d+; STALE: /config was changed at zxid \d+:\d+", stale)
     assert silent.startswith("no answer in time\n  links are cut, [n3] | [n1 n2]"), output
     assert fresh.startswith("new "), output
     assert "STALE" not in fresh
@@ -108,7 +108,7 @@ def test_watch_of_one_node_hears_of_a_write_through_another_once(token: str) -> 
         "wait 0.5",
     )
     assert code == 0, output
-    events = re.findall(r"^\* watch: (.*) \(zxid \d+\.\d+, told by (n\d)\)$", output, re.MULTILINE)
+    events = re.findall(r"^\* watch: (.*) \(zxid \d+:\d+, told by (n\d)\)$", output, re.MULTILINE)
     assert events == [("/x was created", "n2")], output
     assert left_after(token, 0) == []
 

@@ -72,7 +72,7 @@ def test_a_picture_says_what_does_not_hold(tmp_path: Path) -> None:
         ]
     )
     (page,) = tmp_path.rglob("anomalies/*.html")
-    assert "<title>Bank: invalid" in page.read_text()
+    assert "<title>A read of the accounts found a negative balance: -1" in page.read_text()
 
 
 def test_fields_that_only_workloads_know_are_kept(tmp_path: Path) -> None:
