@@ -17,6 +17,7 @@ from weaklink.harness.causes import BACK, NEW, STILL, Cause, Morning, day
 from weaklink.harness.error import UserError
 from weaklink.harness.outcome import EXIT_WRONG
 from weaklink.harness.report import brief
+from weaklink.harness.report.catalogue import title
 from weaklink.harness.report.markdown import as_block, as_text
 
 SEEN = (NEW, BACK, STILL)  # in the last night
@@ -50,10 +51,7 @@ def seen(morning: Morning) -> list[Cause]:
 
 def summary(morning: Morning, links: Links, notes: list[str]) -> str:
     """The job's summary in Markdown: the causes, then the nights. There must be a night."""
-    states = [cause.state for cause in morning.causes]
-    counts = ", ".join(f"{states.count(state)} {state}" for state in dict.fromkeys(states))
-    quiet = "nothing failed" if morning.nights[-1].passed else "no run passed"
-    parts = [f"## Weaklink: {counts or quiet}", *(f"> {as_text(n)}" for n in notes)]
+    parts = [f"## {title(morning)}", *(f"> {as_text(n)}" for n in notes)]
     shown = seen(morning)[:IN_FULL]
     for cause in shown:
         parts += _in_full(cause, links)

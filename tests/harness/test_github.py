@@ -138,7 +138,7 @@ def test_the_summary_has_all_causes_and_only_new_ones_are_annotations(
     night(1, {LOST: 10, "kv: mended": 50, PASS: 40})
     night(0, {LOST: 10, STALE: 1, PASS: 89})
     summary = told("--pictures")
-    assert summary.startswith("## Weaklink: 1 new, 1 still there, 1 gone\n")
+    assert summary.startswith("## 1 new, 1 still there, 1 gone\n")
     assert re.findall("^### (New|Still there): (.*)", summary, re.MULTILINE) == [
         ("New", STALE),
         ("Still there", LOST),
@@ -334,6 +334,4 @@ def test_a_stranger_copies_the_workflow_and_has_three_nights(github: GitHub) -> 
 
 def test_a_night_in_which_no_run_passed_is_no_good_news(tmp_path: Path) -> None:
     run(tmp_path, NOW, PASS, exit=2)
-    assert report.summary(morning(tmp_path), report.Links(), []).startswith(
-        "## Weaklink: no run passed"
-    )
+    assert report.summary(morning(tmp_path), report.Links(), []).startswith("## No run passed")
