@@ -54,7 +54,7 @@ NEVER = {  # what no test can run, and why
     r"tcp://|^dask": "its cluster does not exist; tests/harness/test_cluster.py makes one",
     r"^\.venv/bin/pytest|bench/": "it is a test or a measurement itself",
     r"orders\.yaml": "it needs the steps before it; tests/world/test_debugging.py takes them all",
-    r"plans/hunted/": "it needs a library that Weaklink does not install",
+    r"hunted/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
     r"journal": "it needs Go and a module; tests/live/test_said.py builds and runs it",
     r"--debug": "somebody has to type; tests/world/test_debugging.py does",
 }
