@@ -45,7 +45,7 @@ class Convergence:
                 where = _differences(*[(nodes[0], some[nodes[0]].state) for nodes in groups[:2]])
                 cause = f"nodes hold different states at the end: {shown}{where}"
                 one, other = (", ".join(nodes) for nodes in groups[:2])
-                said = f"the replicas disagree: {other} ended with other data than {one}"
+                said = f"the replicas disagree: {other} and {one} ended with different data"
                 return Result(INVALID, cause, data, headline=said)
         late = [words for some in kinds for words in behind(some).values()]
         if late:
