@@ -19,7 +19,7 @@ from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.nights import Kept, Seen, Tally
 from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.report.words import clean, several
-from weaklink.harness.store import BRIEF, decoded
+from weaklink.harness.store import BRIEF, decoded, first_picture
 
 FAILURES = "failures.json"
 
@@ -190,6 +190,7 @@ def _cause(
     runs = max(known.count, sum(seen.runs for seen in sightings))  # old tallies are deleted
     shown = next((seen for seen in sightings[::-1] if seen.folder in folders), sightings[-1])
     folder = folders.get(shown.folder)
+    drawn = first_picture(folder) if folder else None
     return Cause(
         name=name,
         state=course.state,
@@ -202,7 +203,7 @@ def _cause(
         marks=tuple(marks),
         command=_command(shown.command, folder, program),
         folder=folder,
-        picture=min(folder.glob("anomalies/*.png"), default=None) if folder else None,
+        picture=drawn.with_suffix(".png") if drawn else None,
         report=_file(folder, "report.html"),
         brief=_file(folder, BRIEF),
         link=known.link,

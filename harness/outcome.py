@@ -149,6 +149,11 @@ def headline(results: Mapping[str, Judged]) -> str:
     return ""
 
 
+def unfinished(why: str) -> str:
+    """The headline of a run that broke off for this reason."""
+    return f"The run could not be finished: {gist(why)}"
+
+
 def finding(name: str, judged: Judged) -> str:
     """What one checker found, in one short sentence.
 

@@ -113,7 +113,7 @@ def run_plan(
     tell = folder.log if folder else None
     steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
     try:
-        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
+        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status, has_processes))
     except BaseException:
         if folder:
             folder.save_history(History(recorder.ops), {})
@@ -231,11 +231,11 @@ def _drive(
     folder: RunFolder | None,
     ops: Sequence[Op],
     on_status: Callable[[Status, Sequence[Op]], None] | None,
+    has_processes: bool,
 ) -> Ending:
     """Run the test, and end its history with what nodes wrote to their files. These need a folder,
     also where the run keeps none."""
     dead_end = DeadEnd() if foreign(test.setup.system) else None
-    has_processes = dead_end is not None or test.driver.name == "live"
     path = folder.path if folder else None
     with ExitStack() as stack:
         if path is None and (has_processes or _forbids_lines(test)):

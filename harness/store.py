@@ -284,6 +284,12 @@ def load_outcome(results: Path, plan: str, command: str, since: datetime) -> Run
     return None
 
 
+def first_picture(folder: Path) -> Path | None:
+    """The SVG of a run's first error, or None where none was drawn."""
+    pictures = sorted(path.with_suffix(".svg") for path in folder.glob("anomalies/*.png"))
+    return pictures[0] if pictures else None
+
+
 def load_dumps(folder: Path) -> dict[NodeId, Dump]:
     """What each node held at the end, by its folder; empty where the run was cut short."""
     dumps = {}

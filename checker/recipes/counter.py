@@ -119,8 +119,7 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
         text = (
             f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at zxid {at} and "
             f"at zxid {after}: the second was made of what had been there before the first, which "
-            "is "
-            "lost"
+            "is lost"
         )
         forces = (
             edge(a, b, "ww", f"{at}, then {after}"),

@@ -21,7 +21,7 @@ from weaklink.harness.doctor import pip
 from weaklink.harness.error import HistoryError, UserError, WeaklinkError, WorldError
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.live.hosts import unshare
-from weaklink.harness.outcome import EXIT_BROKEN, RunResult, gist
+from weaklink.harness.outcome import EXIT_BROKEN, RunResult, unfinished
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.reason import reason
 from weaklink.harness.run import run_plan
@@ -187,6 +187,6 @@ def broken(plan: Plan, started: datetime, folder: Path | None, command: str, why
         ops=0,
         command=command,
         failure=f"{system_name(plan)}: broke off: {reason(why, whole=True)}",
-        headline=f"The run could not be finished: {gist(why)}",
+        headline=unfinished(why),
         notes=(why,),
     )

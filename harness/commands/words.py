@@ -22,7 +22,6 @@ from weaklink.harness.outcome import (
     worst_across,
 )
 from weaklink.harness.plan.model import Plan, hosts_in_words
-from weaklink.harness.report import first_picture
 from weaklink.harness.report.notes import (
     INVARIANTS,
     cause_in,
@@ -32,7 +31,7 @@ from weaklink.harness.report.notes import (
     planted,
 )
 from weaklink.harness.report.words import clean, several, visible
-from weaklink.harness.store import BRIEF
+from weaklink.harness.store import BRIEF, first_picture
 
 LINEARIZABLE = {
     VALID: "linearizable",

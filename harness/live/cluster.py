@@ -28,6 +28,7 @@ from weaklink.harness.contracts.nemesis import (
     FillDisk,
     Mend,
     Outcome,
+    Role,
     Shape,
     View,
     moves_clocks,
@@ -408,9 +409,7 @@ class Cluster:
 
     def _heard(self, member: Member, note: control.FromNode) -> None:
         if isinstance(note, control.RoleNote):
-            self.roles.note(
-                member.name, {"role": note.role, "epoch": note.epoch, "group": note.group}
-            )
+            self.roles.take(member.name, Role(note.role, note.epoch, note.group))
         elif isinstance(note, control.StateNote):
             self.roles.begins(member.name, note.state)
         elif isinstance(note, control.MembersNote):

@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from weaklink.harness.store import first_picture
+
 if TYPE_CHECKING:
     from weaklink.harness.contracts.checker import Result
     from weaklink.harness.fault_interval import FaultInterval
@@ -82,12 +84,6 @@ def draw(
     )
     notes.try_("report.html", text)
     return notes.lines
-
-
-def first_picture(folder: Path) -> Path | None:
-    """The SVG of a run's first error, or None where none was drawn."""
-    pictures = sorted(path.with_suffix(".svg") for path in folder.glob("anomalies/*.png"))
-    return pictures[0] if pictures else None
 
 
 def index(results: Path, program: str = "weaklink") -> Path:

@@ -12,7 +12,7 @@ from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.fault_interval import events
 from weaklink.harness.history import History
 from weaklink.harness.outcome import OF_THE_END, Judged
-from weaklink.harness.report.notes import INVARIANTS, one_sided
+from weaklink.harness.report.notes import INVARIANTS, SAID, one_sided
 from weaklink.harness.report.words import several
 from weaklink.harness.trail import Trail
 
@@ -120,7 +120,7 @@ def _against_system(name: str, anomaly: Anomaly | None) -> str:
         return "The system's answers break the promise, unless the plan asks the wrong question."
     if anomaly is not None:
         return "The answers that clients got contradict each other. No fault excuses that."
-    if name in ("logs", "roles", "assertions"):
+    if name in SAID:
         return "The nodes said so themselves."
     return f'The check "{name}" judges what the system itself did.'
 

@@ -21,11 +21,11 @@ from weaklink.harness.build import system_name
 from weaklink.harness.clock import MS, SECOND, Nanos, duration
 from weaklink.harness.contracts.checker import INVALID, Anomaly, Result, quoted
 from weaklink.harness.contracts.nemesis import kind_of
-from weaklink.harness.fault_interval import OUT, FaultInterval, bands, events, taken_out
+from weaklink.harness.fault_interval import OUT, Event, FaultInterval, bands, events, taken_out
 from weaklink.harness.history import Call, History
 from weaklink.harness.node_log import LogLine, log_lines
 from weaklink.harness.op import OK, WATCH
-from weaklink.harness.outcome import Judged, decisive, gist, headline
+from weaklink.harness.outcome import Judged, decisive, headline, unfinished
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report import blame
 from weaklink.harness.report.blame import Blame
@@ -169,10 +169,10 @@ def write(
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
     time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
     faults, trail = bands(history), load_trail(folder)
-    before = [fault for fault in faults if fault.start <= time]
+    before, done = [fault for fault in faults if fault.start <= time], events(history)
     facts = f"{system_name(plan)}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
     brief = Brief(
-        headline=headline(judged) if wrong else f"The run could not be finished: {gist(broke)}",
+        headline=headline(judged) if wrong else unfinished(broke),
         check=check,
         details=visible(details[:LONG]),
         run=f"{facts}, {len(history.calls):,} operations",
@@ -188,7 +188,7 @@ def write(
         contradiction=_contradiction(anomaly, calls, history) if anomaly else (),
         moment=None if anomaly else _moment(history, faults, time, time),
         errors=() if anomaly or check == INVARIANTS else _errors(history),
-        faults=tuple(_fault(fault, history) for fault in before[-FAULTS:]),
+        faults=tuple(_fault(fault, done) for fault in before[-FAULTS:]),
         earlier_faults=max(len(before) - FAULTS, 0),
         steps=trail.steps if trail and (anomaly or check == INVARIANTS) else (),
         logs=_around(log_lines(folder), time),
@@ -382,10 +382,10 @@ def _errors(history: History) -> tuple[str, ...]:
     )
 
 
-def _fault(fault: FaultInterval, history: History) -> Fault:
+def _fault(fault: FaultInterval, done: Sequence[Event]) -> Fault:
     """A fault with what was counted when it began and when it ended."""
     counts: dict[str, Any] = {}
-    for event in events(history):
+    for event in done:
         is_own = event.package == fault.package and kind_of(event.f) is kind_of(fault.f)
         if is_own and event.done in (fault.start, fault.end):
             counts |= event.proof

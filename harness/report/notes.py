@@ -19,6 +19,7 @@ from weaklink.harness.outcome import Judgement
 from weaklink.harness.plan.model import Plan
 
 INVARIANTS = "invariants"
+SAID = ("roles", "logs", "assertions")  # the checkers of what nodes say
 ODD = "odd-answer: "
 ENOUGH = 10  # operations of a kind, that all of them have come out alike
 BRIEF = SECOND // 2  # a time in which nobody misses anything

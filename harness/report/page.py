@@ -22,7 +22,7 @@ from weaklink.harness.message_log import FILE as MESSAGES
 from weaklink.harness.outcome import Judged, called, finding, headline
 from weaklink.harness.plan.model import Plan, hosts_in_words
 from weaklink.harness.report.lanes import observed, observed_counts
-from weaklink.harness.report.notes import INVARIANTS, cause_in, follows, is_stopped, planted
+from weaklink.harness.report.notes import INVARIANTS, SAID, cause_in, follows, is_stopped, planted
 from weaklink.harness.report.panels import bands, events
 from weaklink.harness.report.words import at_time, clean, show_value, visible
 from weaklink.harness.store import BRIEF, write_whole
@@ -36,8 +36,7 @@ MAX_INLINE = 1_500_000  # bytes of one SVG; a bigger one is linked
 MAX_FAULTS = 300
 MAX_GAPS = 4  # kinds of operation, in a fault's row
 # Checkers that judge the run itself; the headline is about the others, unless these go wrong.
-OF_NODES = ("roles", "logs", "assertions")
-HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence", *OF_NODES)
+HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence", *SAID)
 _SAY = {
     ("linearizable", VALID): "linearizable",
     ("linearizable", INVALID): "not linearizable",
