@@ -1,8 +1,9 @@
-"""Bugs of chain replication and CRAQ that take a rare situation, for `weaklink explore` to find;
-the plans of craq have not shown any of them in 100 runs."""
+"""Bugs of chain replication and CRAQ that take a rare situation, for `weaklink explore` to find.
+No plan of craq was made for any of them."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec.structs import replace
@@ -14,15 +15,19 @@ from weaklink.harness.contracts.protocol import Effect, NodeId
 from weaklink.harness.contracts.workload import Variant
 from weaklink.systems.craq.across import Across
 from weaklink.systems.craq.joining import Joining
+from weaklink.systems.craq.layout import Layout
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import (
     PREPARE,
+    Entry,
+    Ping,
     Prepare,
     Query,
     Stage,
     Sync,
     Version,
 )
+from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.operation import transacted
 from weaklink.systems.craq.reading import Freshness, Reading, Tolerance
 from weaklink.systems.craq.store import Cell
@@ -86,6 +91,62 @@ class NoDrift(Freshness):
         super().__init__(tolerance, 0.0)
 
 
+class LeaseEndsAtTick(Node):
+    """Compares its lease with the time of its last tick, so the lease lasts until the first tick
+    after its end."""
+
+    _ticked: Nanos = 0
+
+    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        if name == "tick":
+            self._ticked = now
+        return super().timer(name, now)
+
+    def is_serving(self, now: Nanos) -> bool:
+        return super().is_serving(self._ticked)
+
+
+class RefusesAtHead(Node):
+    """The head answers a compare-and-set that does not match at once, since it changes nothing. A
+    head that has been replaced compares with an old value."""
+
+    def add(self, entry: Entry, now: Nanos) -> list[Effect]:
+        if entry.error == "precondition-failed" and entry.stage is None:
+            return [self._reply(entry)]
+        return super().add(entry, now)
+
+
+class CutsInMemory(Joining):
+    """Drops the entries that its chain never got, but does not write that down. They are back in
+    its log after the next restart."""
+
+    def _cut_back(self, base: int) -> list[Effect]:
+        super()._cut_back(base)
+        return []
+
+
+class ForgetsJoining(Manager):
+    """When it takes a lost node out of a chain, it forgets that another is still joining. That one
+    then counts as a full member, whatever it lacks."""
+
+    def _next(self, number: int, stay: tuple[NodeId, ...], now: Nanos) -> Layout | None:
+        layout = super()._next(number, stay, now)
+        if layout is None or stay == self.layout.chains[number].chain:
+            return layout
+        return self.layout.changed(number, stay)
+
+
+class TrustsNodeClock(Manager):
+    """Counts a lease from the time in the ping, as the node does. But that is a time on the node's
+    clock, which may be behind the manager's."""
+
+    def _ping(self, node: NodeId, ping: Ping, now: Nanos) -> list[Effect]:
+        effects = super()._ping(node, ping, now)
+        if self.lease_for(node, now):
+            self.granted[node] = ping.sent
+        return effects
+
+
 VARIANTS: dict[str, Variant] = {
     "any-sync": rare(
         "what a predecessor said of an earlier log is taken for this one's",
@@ -109,5 +170,23 @@ VARIANTS: dict[str, Variant] = {
     ),
     "fence-without-margin": rare(
         "the manager waits for a lease as if all clocks went at one speed", manager(NoMargin)
+    ),
+    "lease-ends-at-tick": rare(
+        "a replica notices the end of its lease only at its next tick", node(LeaseEndsAtTick)
+    ),
+    "refusal-at-head": rare(
+        "a head refuses a compare-and-set by itself, even after it has been replaced",
+        node(RefusesAtHead),
+    ),
+    "cut-not-written": rare(
+        "entries that a returning node dropped are back in its log after a restart",
+        node(joining_type=CutsInMemory),
+    ),
+    "joining-forgotten": rare(
+        "a node that is still joining counts as a member once another node is lost",
+        manager(ForgetsJoining),
+    ),
+    "fence-by-node-clock": rare(
+        "the manager counts a lease from a time on the replica's clock", manager(TrustsNodeClock)
     ),
 }

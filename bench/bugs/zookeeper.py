@@ -43,7 +43,7 @@ def _tree(znodes: type[Znodes]) -> Make:
     return machine(type("PlantedMachine", (Machine,), {"znodes_type": znodes}))
 
 
-def _link(link: type[Link]) -> Make:
+def links(link: type[Link]) -> Make:
     """Replaces the links of a service's clients."""
 
     def make(built: Any) -> Any:
@@ -578,7 +578,7 @@ VARIANTS: dict[str, Variant] = {
         "a session's next write goes to the leader when the one before is done",
         node(attached_type=OneAtATime),
     ),
-    "asks-twice": _fine("clients send every request twice", _link(AsksAgain)),
+    "asks-twice": _fine("clients send every request twice", links(AsksAgain)),
     "syncs-everything": _fine(
         "every read is a sync, too", node(SyncsEverything, attached_type=ReadsLikeSyncs)
     ),

@@ -1,19 +1,23 @@
-"""Bugs of the ZooKeeper-like service that take a rare situation, for `weaklink explore` to find;
-the plans of zookeeper have not shown any of them in 100 runs."""
+"""Bugs of the ZooKeeper-like service that take a rare situation, for `weaklink explore` to find.
+No plan of zookeeper was made for any of them."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from weaklink.bugs.plant import machine, node, rare
 from weaklink.bugs.raft import planted
 from weaklink.bugs.raft_rare import SameTokens
+from weaklink.bugs.zookeeper import links
 from weaklink.harness.clock import Nanos
-from weaklink.harness.contracts.workload import Variant
+from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.op import fail
 from weaklink.systems.raft.message import index_of
 from weaklink.systems.raft.raft import Election, Leader
+from weaklink.systems.zookeeper.client import Link, ZooKeeperClient
 from weaklink.systems.zookeeper.command import Forward, Hello, Txn
-from weaklink.systems.zookeeper.machine import Answered, Machine, Session
+from weaklink.systems.zookeeper.machine import Answered, Machine, Session, _parts
 from weaklink.systems.zookeeper.server import Leading, Server
 
 
@@ -87,6 +91,59 @@ class StaysAttached(Server):
         return
 
 
+class FuzzySnapshot(Machine):
+    """Saves the tree without copying it first. A write that is applied while the snapshot is being
+    made gets into it, and is applied again by whoever loads it."""
+
+    def save(self) -> Iterator[bytes]:
+        owned = {name: tuple(paths) for name, paths in self.znodes.ephemerals.items() if paths}
+        return _parts(self.znodes.nodes, owned, dict(self.sessions))
+
+
+class KeepsOldChildren(Machine):
+    """Does not clear the lists of children when it loads a snapshot. A server that was running
+    still lists the znodes that were deleted while it was behind."""
+
+    def load(self, parts: Iterable[bytes]) -> None:
+        old = self.znodes.children
+        super().load(parts)
+        for parent, names in old.items():
+            self.znodes.children.setdefault(parent, {}).update(names)
+
+
+class RemembersSilence(Server):
+    """Keeps the times at which it last heard each session when it stops leading. If it leads again,
+    it takes the time in between for silence."""
+
+    _last_heard: dict[str, Nanos] | None = None
+
+    def on_settled(self) -> None:
+        was_leading = self.leading is not None
+        super().on_settled()
+        if self.leading is not None and not was_leading:
+            self._last_heard = self.leading._heard = (self._last_heard or {}) | self.leading._heard
+
+
+class ExpiredMeansFailed(ZooKeeperClient):
+    """Reports the open writes of an expired session as refused. They may have been done before it
+    expired."""
+
+    def lost(self, link: Link, token: int, seq: int, code: str) -> None:
+        if code != "session-expired" or not seq:
+            super().lost(link, token, seq, code)
+            return
+        op = self._open[token].op
+        self._complete(token, fail(op, ["refused", code], session=link.session, seq=seq))
+
+
+class RepeatsReads(Link):
+    """Sends all open reads again to its next server. A later write of the session may be done by
+    then, and the read sees it."""
+
+    def _give_up_reads(self) -> None:
+        return
+
+
 VARIANTS: dict[str, Variant] = {
     "half-is-enough": rare(
         "half of the servers count as a majority",
@@ -116,6 +173,31 @@ VARIANTS: dict[str, Variant] = {
     "one-answer-kept": rare(
         "a write before a session's last is said to have failed when it is asked for again",
         machine(KeepsOneAnswer),
+        by="zookeeper",
+    ),
+    "fuzzy-snapshot": rare(
+        "a write that is applied while a snapshot is made gets into it, and is applied twice",
+        machine(FuzzySnapshot),
+        by="zookeeper",
+    ),
+    "children-survive-snapshot": rare(
+        "a running server that is sent a snapshot still lists children that were deleted",
+        machine(KeepsOldChildren),
+        by="zookeeper",
+    ),
+    "silent-between-terms": rare(
+        "a server that leads again expires the sessions that it has not heard since it last led",
+        node(RemembersSilence),
+        by="zookeeper",
+    ),
+    "expired-means-failed": rare(
+        "a write that is open when its session expires is reported as failed, though it was done",
+        lambda built: changed(built, client_type=ExpiredMeansFailed),
+        by="zookeeper",
+    ),
+    "read-repeated-after-move": rare(
+        "a read is sent again to the session's next server, and sees a later write of the session",
+        links(RepeatsReads),
         by="zookeeper",
     ),
 }
