@@ -34,6 +34,7 @@ from weaklink.harness.contracts.workload import Variant, Workload
 from weaklink.harness.drawn import operations
 from weaklink.harness.error import PlanError, UserError, WeaklinkError, nearest, raised_at
 from weaklink.harness.lies.client import Believer, Lie
+from weaklink.harness.lies.operations import ASKS, asking, asks
 from weaklink.harness.own_module import of_checkout, own
 from weaklink.harness.plan.model import (
     ALONE,
@@ -47,6 +48,7 @@ from weaklink.harness.plan.model import (
 )
 from weaklink.harness.promise import PYTHON, Promise, promises
 from weaklink.harness.rng import stream
+from weaklink.harness.settings import Value, settings, tuned
 from weaklink.harness.shell.dialect import Dialect
 from weaklink.harness.shell.operations import Operations
 
@@ -363,9 +365,33 @@ def system_of(plan: Plan) -> System:
 def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
     """The system's spec: the plan's options over those that the workload asks for."""
     asked = load.system_options if load else {}
-    if plan.system.name == SERVICES:
+    name, given = plan.system.name, plan.system.options
+    if name == SERVICES:
         asked = {**asked, "workload": plan.workload.options}
-    return SystemSpec(plan.system.name, plan.nodes, {**asked, **plan.system.options})
+    options = {**asked, **given}
+    if plan.tune:
+        options = {**tuned(name, options, partial(_defaults, plan), plan.tune)}
+    return SystemSpec(name, plan.nodes, options)
+
+
+def settings_of(plan: Plan) -> dict[str, Value]:
+    """The settings of a plan's system, without its `tune` and what its workload asks for. A system
+    of the user's own is imported."""
+    found = settings(plan.system.name, plan.system.options, partial(_defaults, plan))
+    asked = workload(plan).system_options
+    return {name: value for name, value in found.items() if name not in asked}
+
+
+def _defaults(plan: Plan, name: str) -> Mapping[str, Any]:
+    """The options that the plan's system takes, or a database of this name, if there is one."""
+    from weaklink.systems import DATABASES, REGISTRY
+
+    where = name if is_own(name) and name == plan.system.name else (REGISTRY | DATABASES).get(name)
+    try:
+        taken = signature(_own(name, where)).parameters if where else {}
+    except UserError:  # which is said when it is built
+        return {}
+    return {option: it.default for option, it in taken.items() if option != "nodes"}
 
 
 def changed(of: SystemSpec, node: NodeId, to: Mapping[str, Any]) -> System:
@@ -543,6 +569,13 @@ def _generator(
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
         limited = stoppable(gen.time_limit(plan.time_limit, both))
         main = [limited, gen.nemesis(faults.final_generator)]
+    if plan.witnesses:
+        first, middle = (
+            plan.concurrency - n for n in (len(plan.witnesses), plan.witnesses.writers)
+        )
+        reads = ASKS | asking(plan.workload.options.get("operations", {}))
+        threads = range(first, middle), range(middle, plan.concurrency)
+        main[0] = gen.witnessed(main[0], *threads, _nodes(plan), partial(asks, reads=reads))
     return gen.phases(*main, *map(stoppable, final))
 
 
@@ -654,6 +687,8 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
         built = _try(mistakes, "system", partial(system, spec(plan, load)), plan.system.options)
     if load:
         mistakes += compatibility.of_workload(plan, load, built)
+    if plan.tune and built and load:
+        mistakes += compatibility.of_tune(plan, settings_of(plan))
     able = driver(plan, built).able
     for place, name in enumerate(package_names(plan)):
         fault = _aimed(plan, plan.nemesis[place])

@@ -365,6 +365,10 @@ def bugs(
     explore: Annotated[
         bool, typer.Option("--explore", help="under plans that are drawn, not those made for it")
     ] = False,
+    outside: Annotated[
+        bool,
+        typer.Option("--from-outside", help="without the invariants that look into the nodes"),
+    ] = False,
     list_: Annotated[
         bool, typer.Option("--list", help="say which there are, and run none")
     ] = False,
@@ -391,6 +395,7 @@ def bugs(
         results=results,
         table=table,
         explores=explore,
+        from_outside=outside,
     )
     return int(code)
 

@@ -7,7 +7,7 @@ dotted as in the plan.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from difflib import get_close_matches
 
 from weaklink.harness import cost
@@ -86,11 +86,25 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
     if plan.concurrency % load.pipeline:
         what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
         yield "concurrency", what
+    if plan.witnesses and not load.is_loose:
+        what = "'s clients cannot be moved: each has steps of its own, or `readers`"
+        yield "witnesses", f"the workload {plan.workload.name}{what}"
+    elif len(plan.witnesses) >= plan.concurrency:
+        what = f"they are {len(plan.witnesses)} of the {plan.concurrency} clients in `concurrency`"
+        yield "witnesses", f"{what}: no ordinary client is left"
     if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
         yield "stop_on", "what a restored backup has undone is known only when the run is over"
     if plan.stop_on and not any(hasattr(judge, "online") for judge in load.checkers.values()):
         what = f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
         yield "stop_on", what
+
+
+def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:
+    """Mistakes in `tune`: names that are none of the system's `settings`."""
+    for name in plan.tune:
+        if name not in settings:
+            hint = nearest(name, set(settings)) if settings else "it has none"
+            yield f"tune.{name}", f"the system has no setting {name!r}: {hint}"
 
 
 def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:

@@ -2,32 +2,37 @@
 
 A plan finds what it was made for. Here each run takes the system and the workload of a plan that
 expects nothing to go wrong, so that it is known what is promised, and draws the rest: which faults,
-whom they hit and when, how many nodes and clients there are, how fast clocks go, and who reads
-where. A run that leaves out most of what could be finds more than one with all of it (swarm
-testing: Groce and others, ISSTA 2012).
+whom they hit and when, how many nodes and clients there are, and how the system is set up. A run
+that leaves out most of what could be finds more than one with all of it (swarm testing: Groce and
+others, ISSTA 2012). Values are drawn near where something changes (harness.edges).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from math import exp, log
+from math import floor
 from random import Random
 from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness import build
+from weaklink.harness import build, edges
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.compatibility import fault_kind
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.nemesis import REPLACE
 from weaklink.harness.contracts.system import System, everyone, is_own
-from weaklink.harness.plan.model import NOTHING, SERVICES, Named, Plan, exact
+from weaklink.harness.edges import between
+from weaklink.harness.plan.model import NOTHING, SERVICES, Named, Plan, Witnesses, exact
+from weaklink.harness.plan.option import SCHEDULE
 
 # What these do to a promise depends on the system's options, so only plans that have them do.
 BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
-ROUNDS = 3  # over all plans, after which what is drawn begins anew
+OFTEN = ("partition", "kill")  # drawn twice as often as others
+MOVED = frozenset({*KINDS, "member", "move"})  # a plan's own faults that may get another schedule
+SHORTEST = 4 * SECOND  # of a run that is drawn shorter
+ROUNDS = 4  # over all plans, after which what is drawn begins anew
 SEARCHED = 0.3  # of the runs of simulated programs: those in which threads and messages are held
 TRIES = 20  # for the faults: some systems cannot have every one
 # How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
@@ -54,7 +59,7 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     it was made for, but for a fault or two."""
     rng = Random(seed)
     turn, place = divmod(seed, len(plans))
-    base, stays = plans[place], turn % ROUNDS == 0
+    base, stays = plans[place], (turn + place) % ROUNDS == 0
     plan = replace(
         base,
         name=f"explore-{base.name}",
@@ -70,45 +75,26 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     if is_live:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     has_cores = not build.has_processes(plan, build.system_of(plan))
-    for share, change in (*BUNDLED, *LOAD) if has_cores else LOAD:
+    for share, change in (*CORES_ONLY, *ANY) if has_cores else ANY:
         if not stays and rng.random() < share:
             plan = _if_valid(change(plan, plans, rng), plan)
     if not (has_cores or is_live) and rng.random() < SEARCHED:
         plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
-    built = build.system_of(plan)
-    focus = rng.choice(_places(built))  # where things go wrong, and are seen
-    near = rng.choice((0.3, 0.9))  # the share of the faults that are there
-    if not stays and has_cores and rng.random() < 0.5:
-        plan = _if_valid(_with_readers(plan, focus, rng), plan)
-    share = 1 if stays else rng.choice((0, 0.5, 1))  # of the plan's own faults
+    share = 1 if stays else rng.choice((0, 0, 0.5, 1))  # of the plan's own faults
+    is_alike = plan.system == base.system and plan.nodes >= base.nodes and plan.tune == base.tune
     for fault in base.nemesis:
-        if rng.random() < share and (plan.system == base.system or not _is_bound(fault)):
+        if rng.random() < share and (is_alike or not _is_bound(fault)):
             plan = _with_fault(plan, fault)
-    if has_cores and rng.random() < 0.4:
-        plan = _with_fault(plan, _copies(plan, rng))
+    faults = _Faults(plan, plans if has_cores else [base], rng)
+    if has_cores and rng.random() < 0.3:
+        plan = _with_fault(plan, faults.copies())
+    if has_cores and not stays and rng.random() < 0.25:
+        plan = _with_fault(plan, faults.slowness())
     more = rng.choice((0, 1, 2) if stays and plan.nemesis else (1, 1, 2, 2, 3, 4))
-    return _with_more(plan, more, plans if has_cores else [base], (focus, near), rng)
-
-
-def _with_more(
-    plan: Plan, more: int, plans: Sequence[Plan], focus: tuple[str, float], rng: Random
-) -> Plan:
-    """The plan with so many more faults, as one of `plans` has them or drawn. `focus` is a node or
-    role, and the share of those drawn that are there."""
-    built, is_live = build.system_of(plan), plan.driver == "live"
-    others = [fault for other in plans for fault in other.nemesis if not _is_bound(fault)]
-    left_out = unpromised(plan)
-    own = (*KINDS, "replace") if REPLACE in built.supports else KINDS
-    kinds = sorted({*own, *(fault.name for fault in others)}.difference(left_out))
     number = len(plan.nemesis) + more
     for _ in range(TRIES):
         if len(plan.nemesis) < number:
-            kind = rng.choice(kinds)
-            known = [fault for fault in others if fault.name == kind]
-            is_known = kind not in own or (known and rng.random() < 0.35)
-            at = focus[0] if rng.random() < focus[1] else None
-            fault = rng.choice(known) if is_known else _fault(kind, built, at, is_live, rng)
-            plan = _with_fault(plan, fault)
+            plan = _with_fault(plan, faults.any())
     return plan
 
 
@@ -135,29 +121,75 @@ def takes_any_nodes(plan: Plan) -> bool:
 
 
 def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    if not takes_any_nodes(plan):
+    """Mostly the smallest cluster. Only cores may also have one node, or more than they had: fewer
+    nodes than a program expects make its quorums overlap more, and more nodes less."""
+    system = build.system_of(plan)
+    if foreign(system) is None and takes_any_nodes(plan):
+        return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5)))
+    settings = build.settings_of(plan)
+    sizes = {name: size for name, size in settings.items() if name.rpartition(" ")[2] == "nodes"}
+    if is_own(plan.system.name) or edges.count_nodes(settings, max([plan.nodes, *sizes.values()])):
         return plan
-    return replace(plan, nodes=max(1, plan.nodes + rng.choice((-1, 1, 2))))
+    if plan.system.name != SERVICES:
+        return replace(plan, nodes=min(plan.nodes, edges.SMALLEST))
+    smallest = {name: edges.SMALLEST for name, size in sizes.items() if int(size) > edges.SMALLEST}
+    return _tuned(plan, smallest)
+
+
+def _thresholds(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    return _tuned(plan, edges.thresholds(build.settings_of(plan), rng))
+
+
+def _times(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Bundled cores refuse times that do not go together, so these may be far from the usual."""
+    system, settings = plan.system.name, build.settings_of(plan)
+    is_bundled = foreign(build.system_of(plan)) is None and not is_own(system)
+    return _tuned(plan, edges.times(settings, rng, is_bold=is_bundled and plan.driver == "sim"))
+
+
+def _tuned(plan: Plan, tune: Mapping[str, Any]) -> Plan:
+    """What the plan tunes itself stays."""
+    return replace(plan, tune={**tune, **plan.tune})
+
+
+def _shorter(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Several short runs meet more than one long run."""
+    limit = max(SHORTEST, round(plan.time_limit * between(rng, 0.2, 0.7)) // SECOND * SECOND)
+    return replace(plan, time_limit=min(plan.time_limit, limit))
+
+
+def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """More clients, that stay where something goes wrong. Readers only where a read promises the
+    same at every node."""
+    database = foreign(build.system_of(plan))
+    readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
+    if plan.witnesses or (database and database.slow_clients):
+        return plan
+    more = Witnesses(readers if database is None or database.reads_anywhere else 0, writers)
+    return replace(plan, witnesses=more, concurrency=plan.concurrency + len(more))
 
 
 def _clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    times = _between(rng, 0.5, 2)
+    times = between(rng, 0.5, 2)
     return replace(plan, concurrency=round(plan.concurrency * times), rate=round(plan.rate * times))
 
 
 def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Some of the system's options as other plans have them that judge by the same checkers. Which
-    go together in a system of the user's own, nobody knows."""
+    """Some of the system's options as other plans have them. One that the plan has is only changed
+    as in plans that judge by the same checkers: its promise may rest on it. Which options go
+    together in a system of the user's own, nobody knows."""
     if is_own(plan.system.name):
         return plan
-    judges = build.workload(plan).checkers.keys()
-    alike = [p.system.options for p in plans if build.workload(p).checkers.keys() == judges]
-    for name in sorted({name for options in alike for name in options}):
+    load = build.workload(plan)
+    alike = [p for p in plans if build.workload(p).checkers.keys() == load.checkers.keys()]
+    for name in sorted({name for other in plans for name in other.system.options}):
         if rng.random() < 0.5:
-            values = [*{repr(has.get(name)): has.get(name) for has in alike}.values()]
-            options = {**plan.system.options, name: rng.choice(values)}
-            given = {name: value for name, value in options.items() if value is not None}
-            plan = _if_valid(replace(plan, system=Named(plan.system.name, given)), plan)
+            has_it = name in plan.system.options or name in load.system_options
+            given = [other.system.options.get(name) for other in (alike if has_it else plans)]
+            value = rng.choice([*{repr(value): value for value in given}.values()])
+            options = {**plan.system.options, name: value}
+            options = {name: value for name, value in options.items() if value is not None}
+            plan = _if_valid(replace(plan, system=Named(plan.system.name, options)), plan)
     return plan
 
 
@@ -176,11 +208,12 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Clocks that differ, as far as bundled systems' leases allow for; slower disks and links; a
     closer look at the invariants."""
-    drift = rng.choice((0.01, 0.04))
+    allowed = float(build.settings_of(plan).get("drift", 0.1))  # between two clocks
+    drift = floor(1000 * allowed / (2 + allowed)) / 1000
     drawn = {
         **({} if is_own(plan.system.name) else {"drift": drift}),
-        "latency": exact(round(_between(rng, 0.05, 10) * MS)),
-        "fsync": exact(round(_between(rng, 0.05, 10) * MS)),
+        "latency": exact(round(between(rng, 0.05, 10) * MS)),
+        "fsync": exact(round(between(rng, 0.05, 10) * MS)),
         "check_every": 20,
     }
     chosen = {name: value for name, value in drawn.items() if rng.random() < 0.5}
@@ -192,18 +225,19 @@ def _with_option(plan: Plan, name: str, value: Any) -> Plan:
     return replace(plan, workload=Named(workload.name, {**workload.options, name: value}))
 
 
-def _with_readers(plan: Plan, focus: str, rng: Random) -> Plan:
-    """Some threads only read, and only there: whoever also writes soon hangs at a node that is cut
-    off."""
-    threads = min(rng.choice((1, 2, 4)), plan.concurrency - 1)
-    return _with_option(plan, "readers", {"node": focus, "threads": threads})
-
-
 Changes = tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan]], ...]
 VARIED = frozenset({"keys", "read_share", "spread", "readers"})  # options of a workload
-LOAD: Changes = ((0.5, _clients), (0.4, _keys), (0.3, _reads))
-# A database promises what it does for just so many nodes, its settings, and reads at some nodes.
-BUNDLED: Changes = ((0.3, _nodes), (0.6, _options), (0.3, _spread), (0.5, _machines))
+# A database promises what it does with its own options, and for reads at some nodes.
+CORES_ONLY: Changes = ((1.0, _shorter), (0.6, _options), (0.3, _spread), (0.6, _machines))
+ANY: Changes = (
+    (0.5, _nodes),
+    (0.7, _thresholds),
+    (0.6, _times),
+    (0.5, _clients),
+    (0.4, _keys),
+    (0.3, _reads),
+    (0.6, _witnesses),
+)
 
 
 # Faults
@@ -217,23 +251,104 @@ def _places(built: System) -> list[str]:
     return [*built.nodes, *sorted(built.roles)]
 
 
-def _fault(name: str, built: System, at: str | None, is_live: bool, rng: Random) -> Named:
-    """A fault that is drawn, at this node or role or else anywhere."""
-    services = sorted(getattr(built, "services", ()))
-    counts = () if len(services) > 1 else ("one", "minority", "majority", "all")  # of one service
-    targets = at or rng.choice([*_places(built), *counts])
-    options: dict[str, Any] = {"targets": targets}
-    if name == "partition" and len(services) > 1 and rng.random() < 0.5:
-        return Named(name, {"links": [rng.sample(services, 2)]} | _schedule(built, is_live, rng))
-    if name == "partition":
-        if targets == "all" or rng.random() < (0.2 if at else 0.6):
-            options["targets"] = rng.choice((*CUTS, _some_apart(built, rng)))
-        options["clients"] = rng.random() < 0.2
-    if name in ("restart", "replace"):
-        options["each"] = _ms(_between(rng, 10, 2000))
-    if name == "packet":
-        options |= _loss(rng) if is_live else _behaviour(rng)
-    return Named(name, options | _schedule(built, is_live, rng))
+class _Faults:
+    """Draws faults for a plan: of the usual kinds, and as `plans` have them. Many of them are at
+    one node or role, so that they meet."""
+
+    def __init__(self, plan: Plan, plans: Sequence[Plan], rng: Random) -> None:
+        self._plan, self._rng = plan, rng
+        self._built = built = build.system_of(plan)
+        self._is_live = plan.driver == "live"
+        self._lasts = LIVE if self._is_live else PROGRAMS if foreign(built) else CORES
+        self._times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
+        self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))
+        self._known = [fault for other in plans for fault in other.nemesis if not _is_bound(fault)]
+        self._usual = (*KINDS, "replace") if REPLACE in built.supports else KINDS
+        kinds = {*self._usual, *(fault.name for fault in self._known)}.difference(unpromised(plan))
+        self._kinds = [*sorted(kinds), *(kind for kind in OFTEN if kind in kinds)]
+
+    def any(self) -> Named:
+        """A fault of any kind. One that a plan has mostly gets another schedule."""
+        rng, kind = self._rng, self._rng.choice(self._kinds)
+        known = [fault for fault in self._known if fault.name == kind]
+        if kind in self._usual and not (known and rng.random() < 0.25):
+            return self._usual_one(kind)
+        fault = rng.choice(known)
+        if fault_kind(kind) not in MOVED or rng.random() < 0.4:
+            return fault
+        rest = {name: it for name, it in fault.options.items() if name not in SCHEDULE}
+        return Named(kind, rest | self._schedule())
+
+    def copies(self) -> Named:
+        """Some of all messages come again, perhaps when much has changed. This hinders nobody, so
+        it goes on beside all else."""
+        late = _ms(self._span(1, 3000))
+        return self._always(duplicate=0.1, late=late, clients=self._rng.random() < 0.5)
+
+    def slowness(self) -> Named:
+        """All links are slow and uneven, so that the other faults find messages on their way."""
+        delay = between(self._rng, 2, 60)
+        return self._always(delay=_ms(delay), jitter=_ms(delay), clients=False)
+
+    def _always(self, **behaviour: Any) -> Named:
+        times = {"at": "1ms", "for": exact(self._plan.time_limit)}
+        return Named("packet", {"targets": "all", **behaviour, **times})
+
+    def _usual_one(self, name: str) -> Named:
+        rng, built = self._rng, self._built
+        services = sorted(getattr(built, "services", ()))
+        counts = () if len(services) > 1 else ("one", "minority", "majority", "all")
+        is_near = rng.random() < self._near
+        targets = self._focus if is_near else rng.choice([*_places(built), *counts])
+        options: dict[str, Any] = {"targets": targets}
+        if name == "partition" and len(services) > 1 and rng.random() < 0.5:
+            return Named(name, {"links": [rng.sample(services, 2)]} | self._schedule())
+        if name == "partition":
+            if targets == "all" or rng.random() < (0.2 if is_near else 0.6):
+                options["targets"] = rng.choice((*CUTS, _some_apart(built, rng)))
+            options["clients"] = rng.random() < 0.2
+        if name in ("restart", "replace"):
+            options["each"] = _ms(between(rng, 10, 2000))
+        if name == "packet":
+            options |= self._loss() if self._is_live else self._behaviour()
+        return Named(name, options | self._schedule())
+
+    def _loss(self) -> dict[str, Any]:
+        """What can be done to the links of real processes on every machine: not all have netem."""
+        return {"loss": self._rng.choice((0.05, 0.3, 0.8))}
+
+    def _behaviour(self) -> dict[str, Any]:
+        """Links that are slow, lose most of what they carry, or bring it again much later."""
+        rng, delay, late = self._rng, self._span(1, 1000), self._span(1, 3000)
+        behaviours: list[dict[str, Any]] = [
+            {"delay": _ms(delay), "jitter": _ms(delay * rng.random())},
+            self._loss(),
+            {"duplicate": 0.3, "late": _ms(late), "reorder": rng.choice((0.0, 0.3))},
+        ]
+        chosen = rng.choice((*[behaviours[:1]] * 2, behaviours[1:2], behaviours[2:], behaviours))
+        shape = {name: value for behaviour in chosen for name, value in behaviour.items()}
+        return {**shape, "clients": rng.random() < 0.2}
+
+    def _schedule(self) -> dict[str, Any]:
+        """By chance, by the clock, or at a moment of the system's own."""
+        rng, built, lasts = self._rng, self._built, self._span(*self._lasts)
+        words = sorted({*_changing(built), *getattr(built, "states", ())})
+        way = rng.choice(("interval", "at", "when" if words else "at"))
+        if way == "interval":
+            return {"interval": _ms(lasts)}
+        if way == "at":
+            rests = rng.choice((lasts * between(rng, 0.3, 3), self._span(*self._lasts)))
+            return {
+                "at": _ms(rng.uniform(300, 2000)),
+                "for": _ms(lasts),
+                "every": _ms(lasts + rests),
+            }
+        after = rng.choice((0, 0, between(rng, 1, 300)))
+        return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts)}
+
+    def _span(self, low: float, high: float) -> float:
+        """A time from `low` to about `high` ms, often next to one of the system's own."""
+        return edges.span([time / MS for time in self._times], low, high, self._rng)
 
 
 def _some_apart(built: System, rng: Random) -> str | dict[str, list[str]]:
@@ -248,47 +363,6 @@ def _some_apart(built: System, rng: Random) -> str | dict[str, list[str]]:
     return dict.fromkeys(these, those) | dict.fromkeys(those, these)
 
 
-def _loss(rng: Random) -> dict[str, Any]:
-    """What can be done to the links of real processes on every machine: not all have netem."""
-    return {"loss": rng.choice((0.05, 0.3, 0.8))}
-
-
-def _behaviour(rng: Random) -> dict[str, Any]:
-    """Links that are slow, lose most of what they carry, or bring it again much later."""
-    delay = _between(rng, 1, 400)
-    behaviours: list[dict[str, Any]] = [
-        {"delay": _ms(delay), "jitter": _ms(delay * rng.random())},
-        _loss(rng),
-        {"duplicate": 0.3, "late": _ms(_between(rng, 1, 3000)), "reorder": rng.choice((0.0, 0.3))},
-    ]
-    chosen = rng.choice((behaviours[:1], behaviours[1:2], behaviours[2:], behaviours))
-    shape = {name: value for behaviour in chosen for name, value in behaviour.items()}
-    return {**shape, "clients": rng.random() < 0.2}
-
-
-def _copies(plan: Plan, rng: Random) -> Named:
-    """Some of all messages come again, perhaps when much has changed. This hinders nobody, so it
-    goes on beside all else."""
-    late = _ms(_between(rng, 1, 3000))
-    times = {"at": "1ms", "for": exact(plan.time_limit)}
-    copies = {"duplicate": 0.1, "late": late, "clients": rng.random() < 0.5}
-    return Named("packet", {"targets": "all", **copies, **times})
-
-
-def _schedule(built: System, is_live: bool, rng: Random) -> dict[str, Any]:
-    """By chance, by the clock, or at a moment of the system's own."""
-    lasts = _between(rng, *(LIVE if is_live else PROGRAMS if foreign(built) else CORES))
-    words = sorted({*_changing(built), *getattr(built, "states", ())})
-    way = rng.choice(("interval", "at", "when" if words else "at"))
-    if way == "interval":
-        return {"interval": _ms(lasts)}
-    if way == "at":
-        begins, rests = rng.uniform(300, 3000), lasts * _between(rng, 0.3, 3)
-        return {"at": _ms(begins), "for": _ms(lasts), "every": _ms(lasts + rests)}
-    after = rng.choice((0, 0, _between(rng, 1, 300)))
-    return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts)}
-
-
 def _changing(built: System) -> set[str]:
     """The roles that nodes may come to have. The only node of a service always has the same."""
     database, services = foreign(built), getattr(built, "services", {})
@@ -296,11 +370,6 @@ def _changing(built: System) -> set[str]:
         return {*built.roles}
     several = [nodes[0] for nodes in services.values() if len(nodes) > 1]
     return {role for node in several for role in database.part(node).roles}
-
-
-def _between(rng: Random, low: float, high: float) -> float:
-    """Any order of magnitude as often as another."""
-    return exp(rng.uniform(log(low), log(high)))
 
 
 def _ms(time: float) -> str:

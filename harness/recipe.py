@@ -47,7 +47,8 @@ TIMER = "recipe"  # the recipe's own timer; the inner client's keep their names
 
 
 class Do(Struct, frozen=True, gc=False):
-    """Let the system's client do this operation; answered by its completion, whatever its type."""
+    """Let the system's client do this operation; answered by its completion, whatever its type.
+    Without a `node` it goes to the one that the recipe's own operation names, if any."""
 
     f: str
     value: Any = None
@@ -221,7 +222,7 @@ class Recipe:
         """Begin an inner operation; its completion says by its index where in a pipeline it is."""
         assert self._op is not None
         self.requests += 1
-        node = UNSET if step.node is None else step.node
+        node = self._op.node if step.node is None else step.node
         op = Op(place, now, self._op.process, INVOKE, step.f, step.value, UNSET, step.key, node)
         return self._inner(self.inner.invoke(op, now), now)
 

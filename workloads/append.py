@@ -68,6 +68,7 @@ def _workload(name: str, change: str, rng: Random, options: Mapping[str, Any]) -
         name=name,
         needs=frozenset({"txn"}),
         generator=gen.lift(client),
+        is_loose=True,
         final=client.finals(),
         checkers={"transactions": Transactions(options.get("level", STRICTEST))},
     )

@@ -126,6 +126,7 @@ def kv(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         keys=len(keys),
         needs=needs if shares.cas else needs - {"cas"},
         generator=ops,
+        is_loose="readers" not in options,
         final=gen.retry(finals, TRIES, TRY_AGAIN),
         checkers=_checkers(options),
         system_options={name: options[name] for name in MODE if name in options},

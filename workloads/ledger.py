@@ -77,6 +77,7 @@ def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload
             name=name,
             needs=frozenset({"txn"}),
             generator=gen.lift(next_op),
+            is_loose=True,
             final=gen.retry([invoke("read", key=key) for key in keys], TRIES, TRY_AGAIN),
             checkers={checker.name: checker},
             wrap=Clients(Ledger, rules),

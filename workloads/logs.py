@@ -103,6 +103,7 @@ def _queue(name: str, checker: Checker, *, drained: bool) -> Callable[..., Workl
             name=name,
             needs=frozenset({"txn"}),
             generator=gen.lift(next_op),
+            is_loose=True,
             final=gen.retry(drains, TRIES, TRY_AGAIN) if drained else None,
             checkers={name: checker},
             wrap=Queue,

@@ -43,6 +43,7 @@ def operations(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workl
         name="operations",
         needs=frozenset(kinds),
         generator=Listening(client, gen.lift(client)),
+        is_loose=True,
         final=None,
         checkers={},
         rate=RATE,

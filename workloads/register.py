@@ -130,6 +130,7 @@ def _workload(
         name=name,
         needs=frozenset({"read", "write", "cas"} if cas else {"read", "write"}),
         generator=ops,
+        is_loose="readers" not in options,
         final=gen.retry(
             [invoke("read", key=key, node=node) for key, node in reads_of_every_key(keys, nodes)],
             TRIES,

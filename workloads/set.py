@@ -77,6 +77,7 @@ def set_(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         keys=len(keys),
         needs=frozenset({"add", "elements"}),
         generator=gen.lift(next_op),
+        is_loose=True,
         final=UntilAlike(tuple(reads), gen.retry(reads, TRIES, TRY_AGAIN)),
         checkers={"lost": Lost(duplicates=option.flag(options, "duplicates", False))},
     )

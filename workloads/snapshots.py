@@ -65,6 +65,7 @@ def bank(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         name="bank",
         needs=frozenset({"txn"}),
         generator=gen.lift(next_op),
+        is_loose=True,
         final=gen.retry([invoke("read")], TRIES, TRY_AGAIN),
         checkers={"bank": Bank(0, accounts, negative=True)},
         wrap=Clients(Teller, accounts),

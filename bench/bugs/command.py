@@ -62,11 +62,13 @@ def bugs(
     results: Path,
     table: Path | None,
     explores: bool = False,
+    from_outside: bool = False,
 ) -> int:
     """Hunt each of a system's planted bugs (or `only` some; none where `seeds` is 0), run its
     correct variants and the plain system `correct` times in all, print the table, and write it to
     `table` as Markdown. Who `explores` draws plans from all those of the system, as `weaklink
-    explore` does, in place of the plans that a bug names.
+    explore` does, in place of the plans that a bug names. `from_outside` leaves out the system's
+    invariants: what is left is what a user has, checkers and nodes that end by themselves.
 
     0: every safety bug was caught within `seeds` runs, and nothing correct was accused; else 1.
     """
@@ -81,11 +83,13 @@ def bugs(
     if not only and not explores:
         planted = {name: bug for name, bug in planted.items() if not _is_rare(bug.variant)}
     _check_writable(results)
-    folder = results / "bugs" / (f"{system}-explored" if explores else system)
+    folder = results / "bugs" / (system + "-explored" * explores + "-from-outside" * from_outside)
     state = hunts.state_of(ROOT)
     work = [*_hunts(planted, plans, seeds), *_proofs(planted, plans, correct, plain=not only)]
     if explores:
         work = [_explored(job, planted, tuple(map(_plan, plans))) for job in work]
+    if from_outside:
+        work = [replace(job, plans=tuple(map(hunts.from_outside, job.plans))) for job in work]
     harmless = [name for name, bug in planted.items() if bug.variant.kind == CORRECT]
     if only and harmless and not correct:
         say(f"{', '.join(harmless)}: harmless by design; --correct 100 runs what is harmless")
@@ -94,7 +98,7 @@ def bugs(
     order = {job.row.name: place for place, job in enumerate(work)}
     rows.sort(key=lambda row: order[row.name])
     say("\n" + text(rows, seeds))
-    for command in _to_see(rows, planted) if only and not explores else ():
+    for command in _to_see(rows, planted, system * explores, from_outside) if only else ():
         say(f"see it: {command}")
     if table is not None:
         table.write_text(markdown(system, rows, seeds))
@@ -129,8 +133,11 @@ def _check_writable(results: Path) -> None:
         raise UserError(f"--results {results}: {error.strerror}") from None
 
 
-def _to_see(rows: Sequence[Row], planted: Mapping[str, Planted]) -> Iterator[str]:
-    """The commands that show what was caught, with its picture."""
+def _to_see(
+    rows: Sequence[Row], planted: Mapping[str, Planted], explored: str, from_outside: bool
+) -> Iterator[str]:
+    """The commands that show what was caught, with its picture; `explored` is the system whose
+    plans were drawn, if they were."""
     for row in rows:
         first = None if row.tally is None else row.tally.first
         if first is None or row.name not in planted:
@@ -138,8 +145,13 @@ def _to_see(rows: Sequence[Row], planted: Mapping[str, Planted]) -> Iterator[str
         bug = planted[row.name]
         changes = {f"{bug.field}.bug": row.name}
         changes |= {f"system.{key}": str(value) for key, value in bug.variant.options.items()}
+        changes |= {"options.invariants": "false"} if from_outside else {}
         sets = " ".join(f"--set {key}={value}" for key, value in changes.items())
-        yield f"{load.program()} run {first.plan} {sets} --seed {first.seed}"
+        if not explored:
+            yield f"{load.program()} run {first.plan} {sets} --seed {first.seed}"
+        elif bug.field == "system" and not bug.variant.options:
+            how = f"--driver sim --budget 0s {sets} --seed {first.seed}"
+            yield f"{load.program()} explore {explored} {how}"
 
 
 class Job(Struct, frozen=True):

@@ -183,6 +183,8 @@ def _judged(trial: Trial, outcome: RunResult) -> Trial:
     if wrong:  # a broken invariant ends the run: what others say of its end follows from that
         name, judgement = next((w for w in wrong if w[0] == "invariants"), wrong[0])
         cause = judgement.cause or f"{name} {judgement.verdict}, expected {judgement.expected}"
+        if name == "invariants" and " ended by itself with " in cause:
+            name = "nodes"  # as it is called where they are processes
         is_ours = " in weaklink.bugs." in cause
         assert not is_ours, f"a mistake in what is planted, and no catch: {cause}"
     ok = outcome.results["stats"].data.get("ok", 0) if "stats" in outcome.results else 0
@@ -199,6 +201,11 @@ def with_bug(plan: Plan, field: str, bug: str, options: Mapping[str, object]) ->
         return replace(plan, system=system)
     planted = Named(named.name, {**named.options, "bug": bug})
     return replace(plan, workload=planted, system=Named(system.name, {**system.options, **options}))
+
+
+def from_outside(plan: Plan) -> Plan:
+    """The plan without the invariants that look into its nodes."""
+    return replace(plan, options={**plan.options, "invariants": False})
 
 
 def state_of(root: Path) -> str:

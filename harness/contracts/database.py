@@ -220,6 +220,8 @@ class Database(System, ABC):
     node which ends by itself is to be started again, as by whoever supervises it elsewhere; None
     where a plan cannot say so.
 
+    `reads_anywhere` says that a read promises the same at every node, also where it is pinned.
+
     `may_be_python` says that its nodes may be simulated, which takes Python.
 
     `slow_clients` says that clients take long to start, as programs do: they are begun before the
@@ -259,6 +261,7 @@ class Database(System, ABC):
     greeting: str = ""
     refuses_root: bool = False
     slow_clients: bool = False
+    reads_anywhere: bool = False
     may_be_python: bool = False
     first: NodeId = ""
     restarts: bool | None = None

@@ -67,6 +67,7 @@ from weaklink.harness.generator.timing import (
     until,
     when,
 )
+from weaklink.harness.generator.witness import witnessed
 
 
 def concat(*sources: Source) -> Generator:
@@ -135,4 +136,5 @@ __all__ = [
     "until_served",
     "validate",
     "when",
+    "witnessed",
 ]

@@ -46,6 +46,17 @@ class Require(Struct, frozen=True):
 NOTHING = Require(0, 0, 0, 0)
 
 
+class Witnesses(Struct, frozen=True):
+    """How many of a plan's clients, the last ones, only read and only write at the nodes that
+    faults hit (harness.generator.witness)."""
+
+    readers: int = 0
+    writers: int = 0
+
+    def __len__(self) -> int:
+        return self.readers + self.writers
+
+
 class Logs(Struct, frozen=True, omit_defaults=True, rename={"but": "except"}):
     """What nodes must not log: a line that matches one of the regular expressions in `never`,
     unless it also matches one in `but`. With `known`, what Weaklink knows of a database is
@@ -80,6 +91,7 @@ class Plan(Struct, frozen=True):
     time_limit: Nanos = 20 * SECOND
     concurrency: int = 10
     rate: float = 0.0  # operations a second over all threads; 0: as fast as they can
+    witnesses: Witnesses = Witnesses()
     test_count: int = 1
     nodes: int = 3
     hosts: str | tuple[str, ...] = "local"  # or "namespaces", or ssh:// addresses
@@ -92,6 +104,7 @@ class Plan(Struct, frozen=True):
     costs: Costs = Costs()
     promises: tuple[Mapping[str, Any], ...] = ()  # in words, each with its question
     options: Mapping[str, Any] = {}  # the driver's own: latency, base_port, ...
+    tune: Mapping[str, Any] = {}  # other values for the system's settings (harness.settings)
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}  # what is saved as written: Tree.variables
     debug: tuple[str, Nanos] | None = None  # a node, and when somebody is to look at it
@@ -136,6 +149,10 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
         document[key] = {"name": document[key].name, **document[key].options}
     document["nemesis"] = [{"fault": fault.name, **fault.options} for fault in plan.nemesis]
     document["require"] = asdict(plan.require)
+    document["witnesses"] = asdict(plan.witnesses)
+    for key in ("witnesses", "tune"):
+        if not getattr(plan, key):
+            del document[key]
     document["logs"] = to_builtins(plan.logs)
     for key in ("nemesis_interval", "time_limit", "recovery"):
         document[key] = exact(document[key])

@@ -10,9 +10,11 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
+from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar, cast
 
+from msgspec import Struct
 from msgspec.structs import fields
 
 from weaklink.harness.clock import duration
@@ -28,6 +30,7 @@ from weaklink.harness.plan.model import (
     Named,
     Plan,
     Require,
+    Witnesses,
     lasting,
 )
 from weaklink.harness.plan.tree import (
@@ -42,6 +45,9 @@ from weaklink.harness.plan.tree import (
     parse,
 )
 from weaklink.harness.remote import has_password, hidden, remote
+from weaklink.harness.settings import NUMBER, Value
+
+T = TypeVar("T", bound=Struct)
 
 DRIVERS = ("sim", "live")
 HOSTS = ("local", "namespaces")  # or addresses
@@ -436,9 +442,9 @@ def _mapping(inner: Reader, example: str) -> Reader:
     return read_mapping
 
 
-def _require(tree: Tree) -> Require:
-    known = [field.name for field in fields(Require)]
-
+def _counts(kind_of: type[T], tree: Tree) -> T:
+    """A mapping with whole numbers for some fields of this Struct."""
+    known = [field.name for field in fields(kind_of)]
     if not isinstance(tree.value, dict):
         raise _Invalid(f"expected a mapping of {', '.join(known)}, got {kind(tree.value)}")
     wrong = [
@@ -447,7 +453,14 @@ def _require(tree: Tree) -> Require:
         if key not in known
     ]
     good = {key: child for key, child in tree.value.items() if key in known}
-    return Require(**_each(good, _whole(0), wrong))
+    return kind_of(**_each(good, _whole(0), wrong))
+
+
+def _setting(tree: Tree) -> Value:
+    value = tree.plain()
+    if isinstance(value, bool) or not re.fullmatch(NUMBER, str(value)):
+        raise _Invalid(f"expected a number, or a time such as 300ms, got {value!r}")
+    return cast(Value, value)
 
 
 def _logs(tree: Tree) -> Logs:
@@ -600,10 +613,12 @@ READERS: dict[str, Reader] = {
     "recovery": _duration(),
     "checkers": _names,
     "expect": _mapping(_word(*EXPECTATIONS), "{linearizable: invalid}"),
-    "require": _require,
+    "require": partial(_counts, Require),
+    "witnesses": partial(_counts, Witnesses),
     "stop_on": _stop_on,
     "logs": _logs,
     "costs": _costs,
     "promises": _promises,
     "options": _mapping(Tree.plain, "{latency: 1ms}"),
+    "tune": _mapping(_setting, "{snapshot_every: 5}"),
 }

@@ -43,7 +43,7 @@ from weaklink.harness.contracts.nemesis import (
     moves_clocks,
 )
 from weaklink.harness.contracts.protocol import Dump, NodeId, Note, unlike
-from weaklink.harness.contracts.system import System, everyone, plain
+from weaklink.harness.contracts.system import NoInvariants, System, everyone, plain
 from weaklink.harness.cost import services
 from weaklink.harness.error import InvariantViolated, WorldError
 from weaklink.harness.inject import (
@@ -110,7 +110,7 @@ class SimRun:
         self.roles = Roles()
         self.ills = Ills()
         self.members = Members(setup.system.nodes)
-        self.invariants = setup.system.invariants()
+        self.invariants = setup.system.invariants() if options.invariants else NoInvariants()
         self.checked = 0  # times
         self.todo: list[Command | None] = []  # None: the run is over
         self.held: dict[NodeId, Dump] = {}  # by the nodes, at the end

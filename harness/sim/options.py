@@ -15,7 +15,8 @@ from weaklink.harness.world.schedule import DEEPEST
 class Options(Struct, frozen=True):
     """The plan's words for the simulator, in ns. A message takes `latency` plus up to `jitter`, a
     sync half to one and a half times `fsync`. The run starts `warmup` after the nodes; they go on
-    for `settle` after its end. Invariants are checked every `check_every` events. Each node's clock
+    for `settle` after its end. Invariants are checked every `check_every` events, unless
+    `invariants` is false. Each node's clock
     is true, or all through the run faster or slower by the share `drift`. The world of programs
     begins at `date`; `depth` and `choices` are those of its schedule (harness.world.schedule)."""
 
@@ -25,6 +26,7 @@ class Options(Struct, frozen=True):
     warmup: Nanos = 0
     settle: Nanos = SECOND // 2
     check_every: int = 250
+    invariants: bool = True
     drift: float = 0.0
     date: Nanos | None = None
     depth: int = 0
@@ -42,6 +44,9 @@ class Options(Struct, frozen=True):
             if "check_every" in words:
                 name = "check_every"
                 values[name] = max(1, int(words[name]))
+            if "invariants" in words:
+                name = "invariants"
+                values[name] = convert(words[name], bool)
             if "drift" in words:
                 name = "drift"
                 values[name] = float(words[name])

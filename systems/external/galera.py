@@ -62,6 +62,7 @@ class Galera(sql.SqlDatabase):
     such as {innodb_snapshot_isolation: on, wsrep_sync_wait: 15}."""
 
     name = "galera"
+    reads_anywhere = True
     # Not "Inconsistency detected": a node whose disk is full is voted out with these words, too.
     never_logs = ("got signal 11", "Could not execute .* HA_ERR_(KEY_NOT_FOUND|FOUND_DUPP_KEY)")
     words = WORDS

@@ -39,6 +39,7 @@ from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.error import WorldError, nearest
 from weaklink.harness.live.hosts.probe import modules
+from weaklink.harness.settings import SCRIPTS
 from weaklink.systems.external.asking import Asking, asking
 from weaklink.systems.external.clients.http import Http, connection
 from weaklink.systems.external.clients.sql import BySql
@@ -48,7 +49,6 @@ from weaklink.systems.external.forming import Forming, run
 from weaklink.systems.external.naming import Names, arguments, written_in
 
 CLIENT = "client"  # the port to which clients come
-SCRIPTS = frozenset((".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar"))
 PORT_UNTOLD = "nothing tells a node where to listen: write {client} where it takes its port"
 
 
@@ -115,7 +115,7 @@ class Program(Database):
 
     alone = True  # no other service stands beside it: then clients have to be able to ask it
     relayed = True  # it learns of its peers from its command: so they can be reached by relays
-    at_localhost = may_be_python = has_terms = True
+    at_localhost = may_be_python = has_terms = reads_anywhere = True
 
     def __init__(
         self,

@@ -67,6 +67,7 @@ class RabbitMQ(Database):
     another (cluster_partition_handling); `tick`: seconds until a silent one counts as down."""
 
     name = "rabbitmq"
+    reads_anywhere = True
     # Not Erlang's crash reports: a partition is enough to cause them.
     never_logs = (r"leader_saw_\w+_in_same_term", "Segmentation fault")
     supports = frozenset({"enqueue", "dequeue", "drain"})

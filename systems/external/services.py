@@ -131,6 +131,7 @@ class Services(Database):
         asked = self._parts[front]
         self.supports = frozenset(self._calls) or getattr(asked, "supports", frozenset())
         self.reads = self.supports & READS if self._calls else asked.reads
+        self.reads_anywhere = asked.reads_anywhere
         self.keyless = frozenset() if self._calls else asked.keyless
         self.slow_clients = not self._calls and asked.slow_clients
         self.limits = {} if self._calls else asked.limits

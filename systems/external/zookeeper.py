@@ -64,7 +64,8 @@ Running = Generator[Any, Any, Op]
 
 class ZooKeeper(Database):
     """An ensemble. `read_mode` of registers: plain (or local), or sync. `session_timeout` must be
-    2 to 20 times the server's `tick`, or the server makes it so."""
+    2 to 20 times the server's `tick`, or the server makes it so. `snapshot_every` is its
+    snapCount."""
 
     name = "zookeeper-server"
     supports = READS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
@@ -78,7 +79,7 @@ class ZooKeeper(Database):
     library = Library("kazoo", "kazoo")
     ports: Mapping[str, int] = {"client": 2181, "peer": 2888, "election": 3888}
     wait = 60.0
-    dumps = has_terms = True
+    dumps = has_terms = reads_anywhere = True
     never_logs = ("First digest mismatch", "Digests are not matching", "but next pending txn")
     unpromised: Mapping[str, str] = {
         "pause": "a leader that stood still answers syncs from an old state (ZOOKEEPER-1675)"
@@ -92,11 +93,15 @@ class ZooKeeper(Database):
         timeout: str | float = "2s",
         session_timeout: str | float = "6s",
         tick: str | float = "500ms",
+        snapshot_every: int = 100_000,
     ) -> None:
         if read_mode not in READ_MODES:
             modes = ", ".join(READ_MODES)
             raise ValueError(f"read_mode: expected one of {modes}, got {read_mode!r}")
+        if snapshot_every < 2:
+            raise ValueError(f"snapshot_every: expected two entries or more, got {snapshot_every}")
         super().__init__(nodes)
+        self._snapshot_every = snapshot_every
         self.syncs = read_mode == "sync"
         self.timeout, self.session = interval(timeout), interval(session_timeout)
         self._tick = interval(tick)
@@ -106,6 +111,7 @@ class ZooKeeper(Database):
         it."""
         lines = [
             f"tickTime={self._tick // 1_000_000}",
+            f"snapCount={self._snapshot_every}",
             *("initLimit=10", "syncLimit=4", f"dataDir={folder}/data"),
             *("admin.enableServer=false", "4lw.commands.whitelist=*", "maxClientCnxns=0"),
             *(f"clientPort={me.ports['client']}", f"clientPortAddress={me.address}"),

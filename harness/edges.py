@@ -1,0 +1,126 @@
+"""Values near where something changes: the smallest, just past a multiple, just over another time.
+
+Mistakes sit at such edges, and usual values keep away from them. A snapshot every 10,000 entries is
+never taken in a short run. A lease of exactly six pings always ends on a ping.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from math import exp, log
+from pathlib import Path, PurePath
+from random import Random
+from typing import Any
+
+from weaklink.harness.clock import MS, SECOND, Nanos
+from weaklink.harness.contracts.system import is_own
+from weaklink.harness.error import UserError
+from weaklink.harness.plan.model import Plan
+from weaklink.harness.settings import SCRIPTS, Value, is_threshold, time_of, times_in
+from weaklink.harness.store import contents
+
+Settings = Mapping[str, Value]
+
+SMALLEST = 2  # nodes that still have something to agree on
+FEW = (1, 2, 3, 5, 8, 13, 30)  # entries between two snapshots, and the like
+SELDOM = 10  # a threshold below this is reached anyway, or is no threshold
+NUDGE = 0.03  # the most by which a time of others' systems grows
+OURS = frozenset({"timeout", "wait"})  # how long we wait for a program, not it for anything
+
+
+def thresholds(settings: Settings, rng: Random) -> dict[str, Value]:
+    """Values with which housekeeping is done all the time.
+
+    >>> thresholds({"snapshot_every": 10_000, "quorum": 2, "compact": 1}, Random(1))
+    {'snapshot_every': 2}
+    """
+    drawn: dict[str, Value] = {}
+    for name, value in settings.items():
+        if is_threshold(name) and isinstance(value, str) and time_of(name, value) > 2 * SECOND:
+            drawn[name] = "1s"
+        elif is_threshold(name) and isinstance(value, int) and value >= SELDOM:
+            drawn[name] = rng.choice([few for few in FEW if few < value])
+    return drawn
+
+
+def times(settings: Settings, rng: Random, *, is_bold: bool = False) -> dict[str, Value]:
+    """Times that are no multiples of one another. Each grows a little, and a longer one by a larger
+    share, so no margin between two of them gets smaller. Whoever `is_bold` draws them on their own,
+    and one of them far from its value.
+
+    >>> times({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
+    {'--lease-ms': 616}
+    """
+    own = {name: time_of(name, value) for name, value in settings.items()}
+    own = {name: time for name, time in own.items() if time and not is_threshold(name)}
+    if is_bold and own:
+        factors = {name: rng.uniform(0.9, 1.1) for name in own if rng.random() < 0.5}
+        factors[rng.choice([*own])] = between(rng, 0.4, 2.5)
+    else:
+        own = {name: time for name, time in own.items() if name.rpartition(" ")[2] not in OURS}
+        order, most = sorted({*own.values()}), NUDGE * rng.uniform(0.3, 1)
+        factors = {name: 1 + most * order.index(own[name]) / max(1, len(order) - 1) for name in own}
+    drawn = {name: _scaled(settings[name], by, is_bold) for name, by in factors.items()}
+    return {name: value for name, value in drawn.items() if value != settings[name]}
+
+
+def _scaled(value: Value, by: float, in_ms: bool) -> Value:
+    """Written as it was, since a program may read nothing else."""
+    if not isinstance(value, str):
+        return round(value * by) if isinstance(value, int) else round(value * by, 4)
+    if in_ms or value.endswith("ms"):
+        return f"{round(time_of('', value) * by / MS)}ms"
+    return value
+
+
+def count_nodes(settings: Settings, nodes: Value) -> bool:
+    """Whether a setting may be a number of nodes, such as a quorum: it is small, and nothing else.
+
+    >>> count_nodes({"--faults": 1}, 3), count_nodes({"--tick": 1, "--port": 80, "api nodes": 3}, 3)
+    (True, False)
+    """
+    return any(
+        isinstance(value, int) and 1 <= value <= int(nodes) and not time_of(name, value)
+        for name, value in settings.items()
+        if name.rpartition(" ")[2] != "nodes"
+    )
+
+
+def own_times(plan: Plan, settings: Settings) -> list[Nanos]:
+    """The times that a system goes by: its settings, and the constants in the user's own source."""
+    found = {time_of(name, value) for name, value in settings.items()}
+    found |= {time for source in _sources(plan) for time in times_in(source)}
+    return sorted(found - {0})
+
+
+def _sources(plan: Plan) -> Iterator[str]:
+    """The module of a system of the user's own, and the scripts of programs."""
+    options: Mapping[str, Any] = plan.system.options
+    paths: list[Any] = []
+    if is_own(plan.system.name):
+        paths = [getattr(sys.modules.get(plan.system.name.partition(":")[0]), "__file__", "")]
+    for part in () if paths else (options, *options.get("services", {}).values()):
+        if isinstance(part, Mapping):
+            paths += part.get("command", ())
+            files = part.get("files") or {}
+            yield from (text for name, text in files.items() if PurePath(name).suffix in SCRIPTS)
+    for path in (Path(str(word)) for word in paths):
+        with suppress(OSError, ValueError, UserError):
+            if path.suffix in SCRIPTS - {".jar"}:
+                yield contents(path).decode()
+
+
+def span(times: Sequence[float], low: float, high: float, rng: Random) -> float:
+    """A length from `low` to about `high`. Half of them are next to one of these `times`: just
+    under it, just over it, or over twice as long, since a timeout is often drawn up to that."""
+    near = [time for time in times if low <= 0.9 * time and time <= high]
+    if not near or rng.random() < 0.5:
+        return between(rng, low, high)
+    return rng.choice(near) * rng.uniform(*rng.choice(((0.9, 1), (1, 1.2), (1.2, 2), (2, 2.4))))
+
+
+def between(rng: Random, low: float, high: float) -> float:
+    """Any order of magnitude as often as another."""
+    return exp(rng.uniform(log(low), log(high)))
