@@ -29,6 +29,7 @@ BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
 ROUNDS = 3  # over all plans, after which what is drawn begins anew
 SEARCHED = 0.3  # of the runs of simulated programs: those in which threads and messages are held
+STEADY = {"reseed": "25ms"}  # so that a failure is still there when `shrink` leaves something out
 TRIES = 20  # for the faults: some systems cannot have every one
 # How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
 CORES, PROGRAMS, LIVE = (20, 3000), (300, 8000), (1000, 8000)
@@ -75,6 +76,8 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
             plan = _if_valid(change(plan, plans, rng), plan)
     if not (has_cores or is_live) and rng.random() < SEARCHED:
         plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
+    if has_cores:
+        plan = replace(plan, options={**STEADY, **plan.options})
     built = build.system_of(plan)
     focus = rng.choice(_places(built))  # where things go wrong, and are seen
     near = rng.choice((0.3, 0.9))  # the share of the faults that are there

@@ -6,6 +6,7 @@ import gc
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from random import Random
 from traceback import format_exception, walk_tb
 from typing import Any
 
@@ -122,12 +123,13 @@ class SimRun:
         self.injection: Generator[Sequence[Action], Sequence[Outcome], Op] | None = None
         self.indices = 0
         seed = setup.seed
-        self.random_crash = stream(seed, "crash")
+        self.streams: dict[str, tuple[Random, int]] = {}  # by whose they are, with a first draw
+        self.random_crash = self._stream("crash", "crash")
         self.random_nemesis = stream(seed, "nemesis")
-        self.network = Network(stream(seed, "network"), options.latency, options.jitter)
+        self.network = Network(self._stream("network", "network"), options.latency, options.jitter)
         self.sim = Simulator(
             self.network,
-            stream(seed, "disk"),
+            self._stream("disk", "disk"),
             options.fsync,
             self._completed,
             self._noted,
@@ -145,6 +147,18 @@ class SimRun:
         for name, service in services(setup.costs, setup.system).items():
             self.nodes[name].work = Work(service)
 
+    def _stream(self, whose: str, name: str) -> Random:
+        """A random stream that is seeded again and again, where the plan says `reseed`."""
+        seed = self.setup.seed
+        self.streams[whose] = stream(seed, name), stream(seed, name).getrandbits(64)
+        return self.streams[whose][0]
+
+    def _reseed(self, _a: None, _b: None) -> None:
+        """From now on, draws do not depend on how many there were before."""
+        for rng, own in self.streams.values():
+            rng.seed(own << 64 | self.sim.now)
+        self.sim.at(self.sim.now + self.options.reseed, self._reseed)
+
     def _index(self) -> int:
         self.indices += 1
         return self.indices & 0x7FFF
@@ -158,6 +172,8 @@ class SimRun:
             for node in self.nodes.values():
                 self._start(node)
             self.sim.at(self.options.warmup, self._begin)
+            if self.options.reseed:
+                self.sim.at(self.options.reseed, self._reseed)
             self._loop(on_status)
             self.check()
             self.held = self.held or self._dumps()
@@ -422,7 +438,7 @@ class SimRun:
             return Outcome(False, f"{node.name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1
         node.ended = False
-        rng = stream(self.setup.seed, f"{node.name}/{node.incarnation}")
+        rng = self._stream(node.name, f"{node.name}/{node.incarnation}")
         self.journal.line(node.name, self.time(), "start", {"records": len(stored)})
         core = node.core = self.setup.system.node(node.name, rng)
         self.sim.begin(node, core.start(stored, self.sim.local(node)))

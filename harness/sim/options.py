@@ -16,8 +16,9 @@ class Options(Struct, frozen=True):
     """The plan's words for the simulator, in ns. A message takes `latency` plus up to `jitter`, a
     sync half to one and a half times `fsync`. The run starts `warmup` after the nodes; they go on
     for `settle` after its end. Invariants are checked every `check_every` events. Each node's clock
-    is true, or all through the run faster or slower by the share `drift`. The world of programs
-    begins at `date`; `depth` and `choices` are those of its schedule (harness.world.schedule)."""
+    is true, or all through the run faster or slower by the share `drift`. Every `reseed`, the
+    random streams of links, disks and cores begin anew. The world of programs begins at `date`;
+    `depth` and `choices` are those of its schedule (harness.world.schedule)."""
 
     latency: Nanos = 200 * US
     jitter: Nanos = 200 * US
@@ -26,6 +27,7 @@ class Options(Struct, frozen=True):
     settle: Nanos = SECOND // 2
     check_every: int = 250
     drift: float = 0.0
+    reseed: Nanos = 0
     date: Nanos | None = None
     depth: int = 0
     choices: Mapping[str, int] | None = None
@@ -36,7 +38,7 @@ class Options(Struct, frozen=True):
         UserError."""
         values: dict[str, Any] = {}
         try:
-            for name in ("latency", "jitter", "fsync", "warmup", "settle"):
+            for name in ("latency", "jitter", "fsync", "warmup", "settle", "reseed"):
                 if name in words:
                     values[name] = duration(words[name])
             if "check_every" in words:
