@@ -45,34 +45,52 @@ def thresholds(settings: Settings, rng: Random) -> dict[str, Value]:
     return drawn
 
 
-def times(settings: Settings, rng: Random, *, is_bold: bool = False) -> dict[str, Value]:
+def times(settings: Settings, rng: Random) -> dict[str, Value]:
     """Times that are no multiples of one another. Each grows a little, and a longer one by a larger
-    share, so no margin between two of them gets smaller. Whoever `is_bold` draws them on their own,
-    and one of them far from its value.
+    share, so no margin between two of them gets smaller.
 
     >>> times({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
     {'--lease-ms': 616}
     """
-    own = {name: time_of(name, value) for name, value in settings.items()}
-    own = {name: time for name, time in own.items() if time and not is_threshold(name)}
-    if is_bold and own:
-        factors = {name: rng.uniform(0.9, 1.1) for name in own if rng.random() < 0.5}
-        factors[rng.choice([*own])] = between(rng, 0.4, 2.5)
-    else:
-        own = {name: time for name, time in own.items() if name.rpartition(" ")[2] not in OURS}
-        order, most = sorted({*own.values()}), NUDGE * rng.uniform(0.3, 1)
-        factors = {name: 1 + most * order.index(own[name]) / max(1, len(order) - 1) for name in own}
-    drawn = {name: _scaled(settings[name], by, is_bold) for name, by in factors.items()}
+    own = _times(settings)
+    order, most = sorted({*own.values()}), NUDGE * rng.uniform(0.3, 1)
+    shares = {name: most * order.index(time) / max(1, len(order) - 1) for name, time in own.items()}
+    drawn = {name: _scaled(settings[name], 1 + share) for name, share in shares.items()}
     return {name: value for name, value in drawn.items() if value != settings[name]}
 
 
-def _scaled(value: Value, by: float, in_ms: bool) -> Value:
+def other_times(settings: Settings, rng: Random) -> dict[str, Value]:
+    """Times in quite other ratios, for a system that refuses those with which it is not safe. They
+    get shorter, so that it recovers in time. One that was far below another stays below it. Clients
+    may also wait much longer, so that they get the answers that come after a fault.
+
+    >>> other_times({"ping": "100ms", "lease": "600ms", "timeout": "1s"}, Random(1))
+    {'ping': '85ms', 'lease': '187ms', 'timeout': '2797ms'}
+    """
+    own = _times(settings)
+    new = {name: time * (between(rng, 0.2, 1) if rng.random() < 0.6 else 1) for name, time in own.items()}
+    for name in sorted(own, key=own.__getitem__, reverse=True):
+        new[name] = min([new[name], *(0.7 * new[long] for long in own if own[long] >= 4 * own[name])])
+    if "timeout" in settings and rng.random() < 0.6:
+        new["timeout"] = time_of("timeout", settings["timeout"]) * between(rng, 0.3, 8)
+    return {name: f"{max(1, round(it / MS))}ms" for name, it in new.items() if it != own.get(name)}
+
+
+def _times(settings: Settings) -> dict[str, Nanos]:
+    """The settings that are times of the system itself."""
+    return {
+        name: time
+        for name, value in settings.items()
+        if (time := time_of(name, value))
+        if not is_threshold(name) and name.rpartition(" ")[2] not in OURS
+    }
+
+
+def _scaled(value: Value, by: float) -> Value:
     """Written as it was, since a program may read nothing else."""
-    if not isinstance(value, str):
-        return round(value * by) if isinstance(value, int) else round(value * by, 4)
-    if in_ms or value.endswith("ms"):
-        return f"{round(time_of('', value) * by / MS)}ms"
-    return value
+    if isinstance(value, str):
+        return f"{round(float(value[:-2]) * by)}ms" if value.endswith("ms") else value
+    return round(value * by) if isinstance(value, int) else round(value * by, 4)
 
 
 def count_nodes(settings: Settings, nodes: Value) -> bool:

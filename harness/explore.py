@@ -17,7 +17,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness import build, edges
-from weaklink.harness.clock import MS, SECOND
+from weaklink.harness.clock import MS, SECOND, US
 from weaklink.harness.compatibility import fault_kind
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.nemesis import REPLACE
@@ -29,11 +29,12 @@ from weaklink.harness.plan.option import SCHEDULE
 # What these do to a promise depends on the system's options, so only plans that have them do.
 BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
-OFTEN = ("partition", "kill")  # drawn twice as often as others
+OFTEN = ("partition", "partition", "kill", "member")  # drawn more often than others
 MOVED = frozenset({*KINDS, "member", "move"})  # a plan's own faults that may get another schedule
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
 ROUNDS = 4  # over all plans, after which what is drawn begins anew
 SEARCHED = 0.3  # of the runs of simulated programs: those in which threads and messages are held
+STEADY = {"reseed": "25ms"}  # so that a failure is still there when `shrink` leaves something out
 TRIES = 20  # for the faults: some systems cannot have every one
 # How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
 CORES, PROGRAMS, LIVE = (20, 3000), (300, 8000), (1000, 8000)
@@ -75,11 +76,13 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     if is_live:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     has_cores = not build.has_processes(plan, build.system_of(plan))
-    for share, change in (*CORES_ONLY, *ANY) if has_cores else ANY:
-        if not stays and rng.random() < share:
+    for share, change, needs_cores in () if stays else CHANGES:
+        if (has_cores or not needs_cores) and rng.random() < share:
             plan = _if_valid(change(plan, plans, rng), plan)
     if not (has_cores or is_live) and rng.random() < SEARCHED:
         plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
+    if has_cores:
+        plan = replace(plan, options={**STEADY, **plan.options})
     share = 1 if stays else rng.choice((0, 0, 0.5, 1))  # of the plan's own faults
     is_alike = plan.system == base.system and plan.nodes >= base.nodes and plan.tune == base.tune
     for fault in base.nemesis:
@@ -88,9 +91,9 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     faults = _Faults(plan, plans if has_cores else [base], rng)
     if has_cores and rng.random() < 0.3:
         plan = _with_fault(plan, faults.copies())
-    if has_cores and not stays and rng.random() < 0.25:
+    if has_cores and not stays and rng.random() < 0.5:
         plan = _with_fault(plan, faults.slowness())
-    more = rng.choice((0, 1, 2) if stays and plan.nemesis else (1, 1, 2, 2, 3, 4))
+    more = rng.choice((0, 1, 2) if stays and plan.nemesis else (1, 2, 2, 3, 3, 4))
     number = len(plan.nemesis) + more
     for _ in range(TRIES):
         if len(plan.nemesis) < number:
@@ -125,7 +128,7 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     nodes than a program expects make its quorums overlap more, and more nodes less."""
     system = build.system_of(plan)
     if foreign(system) is None and takes_any_nodes(plan):
-        return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5)))
+        return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
     settings = build.settings_of(plan)
     sizes = {name: size for name, size in settings.items() if name.rpartition(" ")[2] == "nodes"}
     if is_own(plan.system.name) or edges.count_nodes(settings, max([plan.nodes, *sizes.values()])):
@@ -144,7 +147,10 @@ def _times(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Bundled cores refuse times that do not go together, so these may be far from the usual."""
     system, settings = plan.system.name, build.settings_of(plan)
     is_bundled = foreign(build.system_of(plan)) is None and not is_own(system)
-    return _tuned(plan, edges.times(settings, rng, is_bold=is_bundled and plan.driver == "sim"))
+    if not is_bundled or plan.driver == "live":
+        return _tuned(plan, edges.times(settings, rng))
+    tries = (_tuned(plan, edges.other_times(settings, rng)) for _ in range(TRIES))
+    return next((one for one in tries if not build.validate(one, to_run=True)), plan)
 
 
 def _tuned(plan: Plan, tune: Mapping[str, Any]) -> Plan:
@@ -172,6 +178,13 @@ def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     times = between(rng, 0.5, 2)
     return replace(plan, concurrency=round(plan.concurrency * times), rate=round(plan.rate * times))
+
+
+def _crowd(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """So many clients, at the same rate, that some go on while others wait for an answer."""
+    if not plan.rate:
+        return plan
+    return replace(plan, concurrency=plan.concurrency * rng.choice((2, 3, 6)))
 
 
 def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -210,10 +223,13 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     closer look at the invariants."""
     allowed = float(build.settings_of(plan).get("drift", 0.1))  # between two clocks
     drift = floor(1000 * allowed / (2 + allowed)) / 1000
+    clocks = {"drift": drift, "skew": _ms(between(rng, 100, 10_000))}
+    times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
+    slowest = max(0.1, min([10, *(time / MS / 4 for time in times)]))  # with which all still works
     drawn = {
-        **({} if is_own(plan.system.name) else {"drift": drift}),
-        "latency": exact(round(between(rng, 0.05, 10) * MS)),
-        "fsync": exact(round(between(rng, 0.05, 10) * MS)),
+        **({} if is_own(plan.system.name) else clocks),
+        "latency": exact(round(between(rng, 0.05, slowest) * 1000) * US),
+        "fsync": exact(round(between(rng, 0.05, slowest) * 1000) * US),
         "check_every": 20,
     }
     chosen = {name: value for name, value in drawn.items() if rng.random() < 0.5}
@@ -225,18 +241,22 @@ def _with_option(plan: Plan, name: str, value: Any) -> Plan:
     return replace(plan, workload=Named(workload.name, {**workload.options, name: value}))
 
 
-Changes = tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan]], ...]
 VARIED = frozenset({"keys", "read_share", "spread", "readers"})  # options of a workload
-# A database promises what it does with its own options, and for reads at some nodes.
-CORES_ONLY: Changes = ((1.0, _shorter), (0.6, _options), (0.3, _spread), (0.6, _machines))
-ANY: Changes = (
-    (0.5, _nodes),
-    (0.7, _thresholds),
-    (0.6, _times),
-    (0.5, _clients),
-    (0.4, _keys),
-    (0.3, _reads),
-    (0.6, _witnesses),
+# In which share of the runs each is drawn, and whether only for simulated cores: a database
+# promises what it does with its own options, and for reads at some nodes.
+CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool], ...] = (
+    (1.0, _shorter, True),
+    (0.6, _nodes, False),
+    (0.8, _options, True),
+    (0.5, _thresholds, False),
+    (0.8, _times, False),
+    (0.6, _machines, True),
+    (0.5, _clients, False),
+    (0.5, _crowd, True),
+    (0.4, _keys, False),
+    (0.3, _reads, False),
+    (0.3, _spread, True),
+    (0.6, _witnesses, False),
 )
 
 
@@ -261,6 +281,7 @@ class _Faults:
         self._is_live = plan.driver == "live"
         self._lasts = LIVE if self._is_live else PROGRAMS if foreign(built) else CORES
         self._times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
+        self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every
         self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))
         self._known = [fault for other in plans for fault in other.nemesis if not _is_bound(fault)]
         self._usual = (*KINDS, "replace") if REPLACE in built.supports else KINDS
@@ -274,7 +295,7 @@ class _Faults:
         if kind in self._usual and not (known and rng.random() < 0.25):
             return self._usual_one(kind)
         fault = rng.choice(known)
-        if fault_kind(kind) not in MOVED or rng.random() < 0.4:
+        if fault_kind(kind) not in MOVED or rng.random() < 0.3:
             return fault
         rest = {name: it for name, it in fault.options.items() if name not in SCHEDULE}
         return Named(kind, rest | self._schedule())
@@ -287,7 +308,7 @@ class _Faults:
 
     def slowness(self) -> Named:
         """All links are slow and uneven, so that the other faults find messages on their way."""
-        delay = between(self._rng, 2, 60)
+        delay = between(self._rng, 2, max(3, min([80, *(time / MS for time in self._times)])))
         return self._always(delay=_ms(delay), jitter=_ms(delay), clients=False)
 
     def _always(self, **behaviour: Any) -> Named:
@@ -301,11 +322,14 @@ class _Faults:
         is_near = rng.random() < self._near
         targets = self._focus if is_near else rng.choice([*_places(built), *counts])
         options: dict[str, Any] = {"targets": targets}
+        if not is_near and rng.random() < 0.5:  # another one each time
+            options["targets"] = rng.sample([*sorted(built.roles), *counts, *counts[:0]], 2) if counts else targets
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
             return Named(name, {"links": [rng.sample(services, 2)]} | self._schedule())
         if name == "partition":
             if targets == "all" or rng.random() < (0.2 if is_near else 0.6):
-                options["targets"] = rng.choice((*CUTS, _some_apart(built, rng)))
+                cuts = [*CUTS, *(_apart(built, rng) for _ in range(6))]
+                options["targets"] = rng.sample(cuts, rng.choice((1, 3, 6)))
             options["clients"] = rng.random() < 0.2
         if name in ("restart", "replace"):
             options["each"] = _ms(between(rng, 10, 2000))
@@ -333,16 +357,18 @@ class _Faults:
         """By chance, by the clock, or at a moment of the system's own."""
         rng, built, lasts = self._rng, self._built, self._span(*self._lasts)
         words = sorted({*_changing(built), *getattr(built, "states", ())})
-        way = rng.choice(("interval", "at", "when" if words else "at"))
+        way = rng.choice(("interval", "interval", "at", "at", "when" if words else "at"))
+        if way == "at" and self._last and rng.random() < 0.6:
+            begins, ends, every = self._last
+            at = rng.choice((begins, ends)) + between(rng, 1, max(2, ends - begins))
+            return {"at": _ms(at), "for": _ms(min(lasts, 0.9 * every)), "every": _ms(every)}
         if way == "interval":
             return {"interval": _ms(lasts)}
         if way == "at":
             rests = rng.choice((lasts * between(rng, 0.3, 3), self._span(*self._lasts)))
-            return {
-                "at": _ms(rng.uniform(300, 2000)),
-                "for": _ms(lasts),
-                "every": _ms(lasts + rests),
-            }
+            at = rng.uniform(300, 2000)
+            self._last = at, at + lasts, lasts + rests
+            return {"at": _ms(at), "for": _ms(lasts), "every": _ms(lasts + rests)}
         after = rng.choice((0, 0, between(rng, 1, 300)))
         return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts)}
 
@@ -351,16 +377,17 @@ class _Faults:
         return edges.span([time / MS for time in self._times], low, high, self._rng)
 
 
-def _some_apart(built: System, rng: Random) -> str | dict[str, list[str]]:
-    """Some nodes and some others that do not hear each other, while all the rest hear both."""
+def _apart(built: System, rng: Random) -> str | dict[str, list[str]]:
+    """Some nodes that do not hear some others, and mostly are not heard by them. Often these are
+    all the nodes; otherwise the rest hear both sides."""
     nodes = [*built.nodes, *built.managers]
     if len(nodes) < 2:
         return "one-way"
     rng.shuffle(nodes)
     middle = rng.randrange(1, len(nodes))
-    end = rng.randrange(middle, len(nodes)) + 1
+    end = rng.choice((len(nodes), rng.randrange(middle, len(nodes)) + 1))
     these, those = nodes[:middle], nodes[middle:end]
-    return dict.fromkeys(these, those) | dict.fromkeys(those, these)
+    return dict.fromkeys(these, those) | (dict.fromkeys(those, these) if rng.random() < 0.7 else {})
 
 
 def _changing(built: System) -> set[str]:

@@ -16,9 +16,10 @@ class Options(Struct, frozen=True):
     """The plan's words for the simulator, in ns. A message takes `latency` plus up to `jitter`, a
     sync half to one and a half times `fsync`. The run starts `warmup` after the nodes; they go on
     for `settle` after its end. Invariants are checked every `check_every` events, unless
-    `invariants` is false. Each node's clock
-    is true, or all through the run faster or slower by the share `drift`. The world of programs
-    begins at `date`; `depth` and `choices` are those of its schedule (harness.world.schedule)."""
+    `invariants` is false. Each node's clock is true, or all through the run faster or slower by the
+    share `drift`, and ahead by up to `skew`. Every `reseed`, the random streams of links, disks and
+    cores begin anew. The world of programs begins at `date`; `depth` and `choices` are those of its
+    schedule (harness.world.schedule)."""
 
     latency: Nanos = 200 * US
     jitter: Nanos = 200 * US
@@ -28,6 +29,8 @@ class Options(Struct, frozen=True):
     check_every: int = 250
     invariants: bool = True
     drift: float = 0.0
+    skew: Nanos = 0
+    reseed: Nanos = 0
     date: Nanos | None = None
     depth: int = 0
     choices: Mapping[str, int] | None = None
@@ -38,7 +41,7 @@ class Options(Struct, frozen=True):
         UserError."""
         values: dict[str, Any] = {}
         try:
-            for name in ("latency", "jitter", "fsync", "warmup", "settle"):
+            for name in ("latency", "jitter", "fsync", "warmup", "settle", "skew", "reseed"):
                 if name in words:
                     values[name] = duration(words[name])
             if "check_every" in words:
