@@ -68,9 +68,14 @@ def other_times(settings: Settings, rng: Random) -> dict[str, Value]:
     {'ping': '85ms', 'lease': '187ms', 'timeout': '2797ms'}
     """
     own = _times(settings)
-    new = {name: time * (between(rng, 0.2, 1) if rng.random() < 0.6 else 1) for name, time in own.items()}
+    new = {
+        name: time * (between(rng, 0.2, 1) if rng.random() < 0.6 else 1)
+        for name, time in own.items()
+    }
     for name in sorted(own, key=own.__getitem__, reverse=True):
-        new[name] = min([new[name], *(0.7 * new[long] for long in own if own[long] >= 4 * own[name])])
+        new[name] = min(
+            [new[name], *(0.7 * new[long] for long in own if own[long] >= 4 * own[name])]
+        )
     if "timeout" in settings and rng.random() < 0.6:
         new["timeout"] = time_of("timeout", settings["timeout"]) * between(rng, 0.3, 8)
     return {name: f"{max(1, round(it / MS))}ms" for name, it in new.items() if it != own.get(name)}

@@ -322,8 +322,8 @@ class _Faults:
         is_near = rng.random() < self._near
         targets = self._focus if is_near else rng.choice([*_places(built), *counts])
         options: dict[str, Any] = {"targets": targets}
-        if not is_near and rng.random() < 0.5:  # another one each time
-            options["targets"] = rng.sample([*sorted(built.roles), *counts, *counts[:0]], 2) if counts else targets
+        if counts and not is_near and rng.random() < 0.5:  # another one each time
+            options["targets"] = rng.sample([*sorted(built.roles), *counts], 2)
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
             return Named(name, {"links": [rng.sample(services, 2)]} | self._schedule())
         if name == "partition":
