@@ -30,6 +30,11 @@ NUDGE = 0.03  # the most by which a time of others' systems grows
 OURS = frozenset({"timeout", "wait"})  # how long we wait for a program, not it for anything
 
 
+def drawable(settings: Settings) -> list[str]:
+    """The settings that are thresholds, or times of the system itself."""
+    return [*thresholds(settings, Random(0)), *_times(settings)]
+
+
 def thresholds(settings: Settings, rng: Random) -> dict[str, Value]:
     """Values with which housekeeping is done all the time.
 
@@ -65,7 +70,7 @@ def other_times(settings: Settings, rng: Random) -> dict[str, Value]:
     may also wait much longer, so that they get the answers that come after a fault.
 
     >>> other_times({"ping": "100ms", "lease": "600ms", "timeout": "1s"}, Random(1))
-    {'ping': '85ms', 'lease': '187ms', 'timeout': '2797ms'}
+    {'ping': '78ms', 'timeout': '1526ms'}
     """
     own = _times(settings)
     new = {

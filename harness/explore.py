@@ -54,6 +54,11 @@ def unpromised(plan: Plan) -> Mapping[str, str]:
     return database.unpromised if database else {}
 
 
+def drawn_settings(plan: Plan) -> list[str]:
+    """The names of the settings that may get other values in plans drawn from this one."""
+    return [name for name in edges.drawable(build.settings_of(plan)) if name not in plan.tune]
+
+
 def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     """The plan of this seed, for the system and workload of one of `plans`. It has no file. Seeds
     that follow one another take the plans in turn, and once in ROUNDS times around each stays what

@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness import nights
+from weaklink.harness import build, nights
 from weaklink.harness.causes import morning
 from weaklink.harness.clock import SECOND, Nanos, show
 from weaklink.harness.commands import failures, junit, load, words
@@ -25,12 +25,16 @@ from weaklink.harness.commands.load import Flags
 from weaklink.harness.commands.run import finish
 from weaklink.harness.commands.shrink import Smaller, smaller
 from weaklink.harness.commands.terminal import say
+from weaklink.harness.contracts.checker import UNKNOWN, Result
+from weaklink.harness.contracts.database import foreign
 from weaklink.harness.error import UserError, WeaklinkError
-from weaklink.harness.explore import ROUNDS, drawn, promising, unpromised
+from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, promising, unpromised
 from weaklink.harness.outcome import (
+    EXIT_BROKEN,
     EXIT_UNKNOWN,
     EXIT_WRONG,
     RunResult,
+    judge,
     worst_across,
 )
 from weaklink.harness.plan.model import Plan
@@ -101,6 +105,8 @@ def explore(
     plans = _promising(names, flags)
     for kind, why in dict.fromkeys(item for plan in plans for item in unpromised(plan).items()):
         say(f"no {kind} faults are drawn: {why}")
+    if names_drawn := dict.fromkeys(name for plan in plans for name in drawn_settings(plan)):
+        say(f"settings that are drawn, unless a plan's `tune` holds them: {', '.join(names_drawn)}")
     first = _first_seed(flags)
     if flags.seed is None:
         first -= first % (len(plans) * ROUNDS)  # so that no shard leaves out what others do
@@ -170,7 +176,8 @@ class _Campaign:
                 if isinstance(piece, Run):
                     assert came is not None and not isinstance(came, Smaller)
                     judged = None if isinstance(came, RunResult) else self._judged(piece)
-                    self._ran(piece, judged or outcome_of(came, piece.plan, piece.command))
+                    outcome = judged or outcome_of(came, piece.plan, piece.command)
+                    self._ran(piece, self._unless_refused(piece.plan, plans, outcome))
                 elif isinstance(came, Smaller):
                     self._shrunk(piece.failure, came)
         finally:
@@ -185,6 +192,19 @@ class _Campaign:
                 finish(self._outcomes, results, report, excused=self._excused())
         excused = self._excused()
         return worst_across([one.exit for one in self._outcomes if one.exit not in excused])
+
+    def _unless_refused(self, plan: Plan, plans: Sequence[Plan], outcome: RunResult) -> RunResult:
+        """A program may refuse to start with values that were drawn for it. That is no failure: the
+        runs that keep their plan's values say whether it starts at all."""
+        given = [(one.nodes, one.tune) for one in plans]
+        is_drawn = self._flags.explored and (plan.nodes, plan.tune) not in given
+        if outcome.exit != EXIT_BROKEN or not is_drawn or not foreign(build.system_of(plan)):
+            return outcome
+        values = [f"{name} {value}" for name, value in plan.tune.items()]
+        values += [several(plan.nodes, "node")] * all(plan.nodes != one.nodes for one in plans)
+        why = f"it did not run with {', '.join(values)}: {outcome.notes[0].splitlines()[0]}"
+        results = {"nodes": judge("nodes", Result(UNKNOWN, why), {})}
+        return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
     def _judged(self, piece: Run) -> RunResult | None:
         """What came of a run whose process was ended while it drew pictures."""
