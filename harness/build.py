@@ -34,6 +34,7 @@ from weaklink.harness.contracts.workload import Variant, Workload
 from weaklink.harness.drawn import operations
 from weaklink.harness.error import PlanError, UserError, WeaklinkError, nearest, raised_at
 from weaklink.harness.lies.client import Believer, Lie
+from weaklink.harness.moment import moments
 from weaklink.harness.own_module import of_checkout, own
 from weaklink.harness.plan.model import (
     ALONE,
@@ -187,6 +188,13 @@ def has_processes(plan: Plan, built: System) -> bool:
     """Whether nodes are processes, with folders and logs, which may end by themselves: in a live
     run all are, in a simulated one programs."""
     return plan.driver == "live" or foreign(built) is not None
+
+
+def simulates_own_code(plan: Plan, built: System) -> bool:
+    """Whether code of the user's own decides a simulated history in the process that runs it."""
+    names = [part.name for part in (plan.workload, *plan.nemesis)]
+    names += [] if foreign(built) else [plan.system.name]
+    return plan.driver == "sim" and any(map(is_own, names))
 
 
 def dialect(name: str) -> Dialect:
@@ -450,6 +458,7 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
             hosts=plan.hosts,
             promises=_promises(plan),
             changed=partial(changed, asked),
+            moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
         ),
         generator=_generator(plan, load, faults, online, goes_on=has_processes(plan, built)),
         checkers=_checkers(plan, load, says_what_it_holds(built)),

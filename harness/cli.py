@@ -22,9 +22,13 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
+from weaklink.harness import hash_seed
+
 EXIT_USAGE, EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD = 254, 255, 130, 141
 # Errors that are no bug of ours.
 OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+# Commands that may simulate code of the user's own.
+SIMULATING = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay", "shell", "new"})
 
 app = typer.Typer(
     name="weaklink",
@@ -627,6 +631,8 @@ _UsageError: Any = typer.BadParameter.__mro__[2]
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command; its exit code. Every kind of failure ends here."""
+    if arguments is None and not SIMULATING.isdisjoint(sys.argv[1:2]):
+        hash_seed.start_again()
     before = _listen()
     try:
         return _run(arguments)

@@ -26,6 +26,7 @@ from weaklink.harness.contracts.speaking import speaks
 from weaklink.harness.contracts.system import System, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.error import UserError, nearest
+from weaklink.harness.moment import moments, why_never
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.promise import PYTHON, Promise
 
@@ -96,8 +97,7 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
 def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
     """Mistakes in a fault that the system cannot do, or whose targets it does not have."""
     from weaklink.nemesis.links import is_cut
-    from weaklink.nemesis.package import moments
-    from weaklink.nemesis.target import alternatives, in_service, nodes_named
+    from weaklink.nemesis.target import alternatives, in_service, is_node, nodes_named
 
     missing = sorted(nemesis.asks - system.supports)
     shards, there = fault.options.get("shards", 0), getattr(system, "shards", None)
@@ -117,13 +117,21 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
         for name in nodes_named(fault.options.get(option)):
             if name not in known:
                 yield f"{field}.{option}", f"there is no node {name!r}: {nearest(name, known)}"
-    says = {*system.roles, *getattr(system, "states", ())}
-    for word in moments(fault.options):
-        if word not in says:
-            what = f"no node of {system.name!r} ever says {word!r}: {nearest(word, says)}"
-            yield f"{field}.when", what
+    for moment in moments(fault.options):
+        if why := why_never(moment, system):
+            yield f"{field}.when", why
     services = getattr(system, "services", {})
-    for whole in alternatives(fault.options.get("targets", "one")):
+    drawn = alternatives(fault.options.get("targets", "one"))
+    groups = [one for one in drawn if isinstance(one, list) and not all(map(is_node, one))]
+    words = [*dict.fromkeys(word for group in groups for word in group if not is_node(word))]
+    for group in groups:
+        for word in dict.fromkeys(group):
+            service, target = in_service(word)
+            most = len(services.get(service, known) if service else system.nodes)
+            most = len(known) if target == "manager" else most - (target == "follower")
+            if (count := group.count(word)) > max(1, most):
+                yield f"{field}.targets", f"{word} is named {count} times, for {most} such nodes"
+    for place, whole in enumerate((*drawn, *words)):
         service, target = in_service(whole)
         if service and service not in services:
             yield (
@@ -145,6 +153,7 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
         elif (
             fault.name == "partition"
             and "links" not in fault.options
+            and place < len(drawn)
             and not is_cut(target, nodes, [node for node in known if node not in nodes])
         ):
             what = f"{target!r} cuts nothing: there is nobody on the other side"

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
-from types import UnionType
-from typing import Any, Union, get_args, get_origin
+from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.protocol import Message, NodeId
-from weaklink.harness.contracts.system import Carries, System, everyone
+from weaklink.harness.contracts.system import Carries, System, everyone, types_in
 from weaklink.harness.error import nearest
 
 SAID = 12  # kinds that are named where one was not known
@@ -124,7 +123,7 @@ def kinds_of(system: System) -> dict[str, Kind]:
     """The kinds of a system's messages by name. Where two tags differ in capitals only, the one in
     small letters has the small name, and the other its own."""
     carries: Mapping[type, Carries] = getattr(system, "carries", {})
-    types = {_tag(type_): type_ for type_ in _types(system.message)}
+    types = {_tag(type_): type_ for type_ in types_in(system.message)}
     kinds: dict[str, Kind] = {}
     for tag, type_ in types.items():
         name = tag if tag.lower() in types else tag.lower()
@@ -157,12 +156,6 @@ def _prices(
 def _operation(carried: Any) -> str:
     """The name of what a message carries: of an operation (text), or a command (a Struct)."""
     return (carried if isinstance(carried, str) else type(carried).__name__).lower()
-
-
-def _types(message: Any) -> list[type]:
-    """The types in a union of messages, or the one type where there is no union."""
-    union = get_args(message) if get_origin(message) in (Union, UnionType) else (message,)
-    return [get_origin(part) or part for part in union]
 
 
 def _tag(type_: Any) -> str:

@@ -20,8 +20,9 @@ from weaklink.harness import build
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.compatibility import fault_kind
 from weaklink.harness.contracts.database import foreign
-from weaklink.harness.contracts.nemesis import REPLACE
+from weaklink.harness.contracts.nemesis import REPLACE, THAT_NODE
 from weaklink.harness.contracts.system import System, everyone, is_own
+from weaklink.harness.moment import moments_of
 from weaklink.harness.plan.model import NOTHING, SERVICES, Named, Plan, exact
 
 # What these do to a promise depends on the system's options, so only plans that have them do.
@@ -278,7 +279,7 @@ def _copies(plan: Plan, rng: Random) -> Named:
 def _schedule(built: System, is_live: bool, rng: Random) -> dict[str, Any]:
     """By chance, by the clock, or at a moment of the system's own."""
     lasts = _between(rng, *(LIVE if is_live else PROGRAMS if foreign(built) else CORES))
-    words = sorted({*_changing(built), *getattr(built, "states", ())})
+    words = moments_of(built)
     way = rng.choice(("interval", "at", "when" if words else "at"))
     if way == "interval":
         return {"interval": _ms(lasts)}
@@ -286,16 +287,9 @@ def _schedule(built: System, is_live: bool, rng: Random) -> dict[str, Any]:
         begins, rests = rng.uniform(300, 3000), lasts * _between(rng, 0.3, 3)
         return {"at": _ms(begins), "for": _ms(lasts), "every": _ms(lasts + rests)}
     after = rng.choice((0, 0, _between(rng, 1, 300)))
-    return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts)}
-
-
-def _changing(built: System) -> set[str]:
-    """The roles that nodes may come to have. The only node of a service always has the same."""
-    database, services = foreign(built), getattr(built, "services", {})
-    if database is None or not services:
-        return {*built.roles}
-    several = [nodes[0] for nodes in services.values() if len(nodes) > 1]
-    return {role for node in several for role in database.part(node).roles}
+    there = {"targets": THAT_NODE} if rng.random() < 0.7 else {}
+    gaps = {"interval": _ms(lasts * _between(rng, 0.3, 3))} if rng.random() < 0.5 else {}
+    return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts), **there, **gaps}
 
 
 def _between(rng: Random, low: float, high: float) -> float:

@@ -26,6 +26,7 @@ class Event(Struct, frozen=True):
 
     `state` is installed, skipped, healed or "" where the history does not say; `shape` says in
     words what was done, `target` to whom it was to be done: "tail", and `nodes` who that was.
+    `moment` is what it has waited for: "n1 creates 7.snap".
     """
 
     f: str
@@ -39,6 +40,7 @@ class Event(Struct, frozen=True):
     proof: dict[str, Any] = {}
     target: str = ""
     nodes: tuple[str, ...] = ()
+    moment: str = ""
 
 
 class FaultInterval(Struct, frozen=True):
@@ -100,6 +102,7 @@ def _event(asked: Op, done: Op | None) -> Event:
         proof=proof if isinstance(proof, dict) else {},
         target=_target(asked.value),
         nodes=nodes,
+        moment=str(asked.value.get("moment", "")) if isinstance(asked.value, dict) else "",
     )
 
 

@@ -10,6 +10,8 @@ from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from random import Random
 from typing import Any
 
+from msgspec import UNSET
+
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CLOCK,
@@ -46,6 +48,7 @@ from weaklink.harness.contracts.nemesis import (
     Wipe,
 )
 from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.moment import ADDED, REMOVED, Awaited
 from weaklink.harness.op import NO_TERM, OK, Op, seen
 
 BEGUN: dict[type, str] = {
@@ -82,9 +85,10 @@ class Roles:
             self._reported[node] = line
             self.tell(line)
 
-    def begins(self, node: NodeId, state: str) -> None:
-        """Take in the state of a Note("state", ...)."""
-        self.tell(seen("state", state, node=node))
+    def begins(self, node: NodeId, state: str, words: str = "") -> None:
+        """Take in the state of a Note("state", ...), or another moment and what happened in
+        `words`."""
+        self.tell(seen("state", state, node=node, observed=words or UNSET))
 
     def begin(self, tell: Callable[[Op], object]) -> None:
         """Report changes of role to `tell` from now on, beginning with the roles known already."""
@@ -127,18 +131,24 @@ class Ills:
 
 class Members:
     """The nodes that vote, as nodes report it: the configuration of the highest epoch wins,
-    whichever node is killed. Only reports of `nodes` count, not those of other servers."""
+    whichever node is killed. Only reports of `nodes` count, not those of other servers. Each
+    change is a moment that may be `awaited`."""
 
-    def __init__(self, nodes: Collection[NodeId]) -> None:
+    def __init__(self, nodes: Collection[NodeId], awaited: Awaited | None = None) -> None:
         self.now: tuple[NodeId, ...] = ()
         self._nodes = frozenset(nodes)
         self._epoch = -1
+        self._awaited = awaited
 
     def note(self, data: Mapping[str, Any]) -> None:
         """Take in the data of a Note("members", ...)."""
         if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
             self._epoch = int(data["epoch"])
+            before = {*self.now} or self._nodes
             self.now = tuple(str(node) for node in data["members"])
+            if self._awaited:
+                for node in sorted(before ^ {*self.now}):
+                    self._awaited.member(node, REMOVED if node in before else ADDED)
 
 
 def refusal(

@@ -12,11 +12,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.build import load_plan
+from weaklink.harness.build import load_plan, simulates_own_code, system_of
 from weaklink.harness.clock import moment
 from weaklink.harness.commands import load
-from weaklink.harness.commands.attempt import with_rights
+from weaklink.harness.commands.attempt import apart, with_rights
 from weaklink.harness.error import UserError
+from weaklink.harness.hash_seed import is_fixed
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.run import run_plan
@@ -54,7 +55,10 @@ def carried_out(
     loaded = load_plan(plan if isinstance(plan, Mapping) else _file(plan), changes, to_run=True)
     flags = load.Flags(sets=changes, results=results)
     command = load.again(loaded, flags) if loaded.path else _this_program()
-    return with_rights(partial(_run, results, command), loaded), loaded
+    # What a plan in code names belongs to this process, and may hold what a test has put there.
+    may_move = loaded.path and not loaded.system.name.startswith("__main__:")
+    moves = may_move and not is_fixed() and simulates_own_code(loaded, system_of(loaded))
+    return (apart if moves else with_rights)(partial(_run, results, command), loaded), loaded
 
 
 def _run(results: Path, command: str, plan: Plan) -> RunResult:

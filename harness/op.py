@@ -89,10 +89,10 @@ def seen(f: str, value: Any, **fields: Any) -> Op:
     """A line that completes nothing: f "watch" with value [type, path], type one of created,
     deleted, changed, child; f "session" with value opened, moved, closed or expired; f "role" with
     what a node says it is, and under which epoch: ["leader", 3]; or f "state" with what it begins,
-    such as "joining", which generators hear and no history has; f "promise" with {"promise": its
-    sentence, "asked": when (ns), "answer": ...} or, where there was none, "error"; f "logged" and
-    "assertion" as harness/listener.py makes them. Give `session`, `node` and `position` where they
-    are known."""
+    such as "joining", or another moment (harness/moment.py), which generators hear and no history
+    has; f "promise" with {"promise": its sentence, "asked": when (ns), "answer": ...} or, where
+    there was none, "error"; f "logged" and "assertion" as harness/listener.py makes them. Give
+    `session`, `node` and `position` where they are known."""
     return Op(-1, -1, WATCH, INFO, f, value, **fields)
 
 

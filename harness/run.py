@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
-from weaklink.harness import build
+from weaklink.harness import build, hash_seed
 from weaklink.harness.clock import Nanos
 from weaklink.harness.compatibility import says_what_it_holds
 from weaklink.harness.contracts.checker import (
@@ -142,6 +142,8 @@ def run_plan(
     if plan.system.name != SERVICES:  # of which each may serve without a majority
         notes += unable(history, test.setup.system.nodes)
     notes += taken_twice(checked)
+    if not hash_seed.is_fixed() and build.simulates_own_code(plan, test.setup.system):
+        notes.append(hash_seed.UNFIXED)
     if not has_dumps and not plan.promises:
         how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
         what = f"no node of this system says what it holds{how}"

@@ -1,7 +1,7 @@
 """What goes wrong, to whom, and when: `REGISTRY[fault](options, rng, interval, name)`.
 
 An entry of a plan's `nemesis` list is `{fault: NAME, ...options}`. All take `targets` and a
-schedule: `interval` (a mean), or `at`, `for` and `every`.
+schedule: `interval` (a mean), or `at`, `for` and `every`, or `when` and `for`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.contracts.nemesis import Nemesis
+from weaklink.harness.contracts.nemesis import THAT_NODE, Nemesis
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.plan import option
 from weaklink.harness.plan.option import Options
@@ -47,7 +47,7 @@ def fault(
         @wraps(make)
         def packaged(options: Options, rng: Random, interval: Nanos, name: str) -> Package:
             option.known(options, option.SCHEDULE | set(names))
-            targets = options.get("targets", "one")
+            targets = options.get("targets", THAT_NODE if "when" in options else "one")
             check(targets)
             nemesis = make(options)
             if "links" in options:  # named, not drawn

@@ -12,6 +12,7 @@ from weaklink.harness.contracts.nemesis import (
     CUT,
     DELAY,
     ROLES,
+    THAT_NODE,
     Action,
     Cut,
     Link,
@@ -71,7 +72,8 @@ class _Tagged:
 
 def _why_not(spec: Any, view: View) -> str:
     """Why a well-formed target names no link."""
-    if spec in ROLES or spec == "primaries":
+    has_words = isinstance(spec, list) and not all(map(target.is_node, spec))
+    if spec in ROLES or spec == "primaries" or has_words:
         return target.nobody(spec)
     n = len(view.nodes)
     return f"{n} node{'s are' if n != 1 else ' is'} too few for {spec}"
@@ -112,7 +114,9 @@ def is_cut(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bo
     one node."""
     everyone = frozenset((*nodes, *managers))
     view = View(tuple(nodes), tuple(managers), everyone, frozenset(), {})
-    is_role = isinstance(spec, str) and (spec in ROLES or spec == "primaries")
+    if isinstance(spec, list) and not all(map(target.is_node, spec)):
+        return "all" not in spec and len(spec) < len(everyone)
+    is_role = spec in (*ROLES, "primaries", THAT_NODE)
     refusals, _ = _grudge("one" if is_role else spec, view, Random(0))
     return bool(links_of(refusals))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness import generator as gen
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.nemesis import (
+    THAT_NODE,
     Action,
     Administer,
     Cut,
@@ -25,6 +27,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.generator import FOREVER
+from weaklink.harness.moment import OF_PROGRAMS, moments, verb_of
 from weaklink.harness.op import INFO, NEMESIS, Op
 from weaklink.harness.plan import option
 from weaklink.nemesis import target
@@ -65,20 +68,21 @@ def package(
 
     `at`, `for` and `every` fix the times: begin at `at`, end when it has lasted for `for` (the time
     that it takes to install it does not count), again every `every`. With `when` in place of `at`
-    the fault begins `after` (0s) any node has said one of these words: its role, or what it begins.
-    Otherwise the gaps between start, stop, start, ... are uniform in half to one and a half
-    `interval`. One of `targets` is drawn for each start, and is in the op's value. Raises
-    ValueError.
+    the fault begins `after` (0s) one of these moments (harness/moment.py): each time, with rests of
+    about `interval` if that is given, or only at the first one `from` a time on. Otherwise the gaps
+    between start, stop, start, ... are uniform in half to one and a half `interval`. One of
+    `targets` is drawn for each start, and is in the op's value. Raises ValueError.
     """
     round_: Round = getattr(nemesis, "round_", at_once)
     lasts: Nanos | None = getattr(nemesis, "lasts", None)
     begins = (_op(start, {"package": name, "targets": t}) for t in target.draws(targets, rng))
     end = _op(stop, {"package": name})
-    if "after" in options and "when" not in options:
-        raise ValueError("`after` goes with `when`")
+    if "when" not in options and (alone := sorted(options.keys() & {"after", "from"})):
+        raise ValueError(f"`{alone[0]}` goes with `when`")
+    if "when" not in options and target.has_that_node(targets):
+        raise ValueError(f"targets: {THAT_NODE} goes with `when`: it is where the moment comes")
     if "when" in options:
-        words, after, span = _awaited(options, lasts)
-        schedule = _at_moments(begins, end, words, after, span, round_)
+        schedule = _at_moments(begins, end, _awaited(options, lasts), rng, round_)
     elif "at" in options:
         at, span, every = _fixed(options, lasts)
         schedule = _by_the_clock(begins, end, at, span, every, round_)
@@ -112,38 +116,59 @@ def _span(options: Mapping[str, Any], lasts: Nanos | None) -> Nanos:
     return lasts
 
 
-def moments(options: Mapping[str, Any]) -> Sequence[str]:
-    """The words of an option `when`; raises ValueError."""
-    words = options.get("when", [])
-    words = [words] if isinstance(words, str) else words
-    if not isinstance(words, list | tuple) or not all(isinstance(word, str) for word in words):
-        raise ValueError(f"when: expected a role or state, or a list of such, got {words!r}")
-    return words
+class _Awaited(Struct, frozen=True):
+    """A schedule by `when`: `since` is its `from`, and `gap` its `interval` or 0."""
+
+    moments: Sequence[str]
+    after: Nanos
+    span: Nanos
+    since: Nanos | None
+    gap: Nanos
 
 
-def _awaited(options: Mapping[str, Any], lasts: Nanos | None) -> tuple[Sequence[str], Nanos, Nanos]:
-    if ("for" not in options and lasts is None) or options.keys() & {"at", "every", "interval"}:
-        raise ValueError("`when` needs `for`, how long the fault lasts, and no other schedule")
-    after = option.time(options, "after") if "after" in options else 0
-    return moments(options), after, _span(options, lasts)
+def _awaited(options: Mapping[str, Any], lasts: Nanos | None) -> _Awaited:
+    if "for" not in options and lasts is None:
+        raise ValueError("`when` needs `for`, how long the fault lasts")
+    if options.keys() & {"at", "every"} or options.keys() >= {"from", "interval"}:
+        raise ValueError("`when` goes with `from` or with `interval`, never with `at` or `every`")
+    return _Awaited(
+        moments(options),
+        option.time(options, "after") if "after" in options else 0,
+        _span(options, lasts),
+        option.time(options, "from") if "from" in options else None,
+        option.positive_time(options, "interval") if "interval" in options else 0,
+    )
 
 
 def _at_moments(
-    begins: Iterator[Op],
-    end: Op,
-    words: Sequence[str],
-    after: Nanos,
-    span: Nanos,
-    round_: Round,
+    begins: Iterator[Op], end: Op, awaited: _Awaited, rng: Random, round_: Round
 ) -> Iterator[Any]:
-    """Start `after` a node has said one of the words, stop `span` after the start was done. What is
-    said meanwhile is not waited for."""
+    """Start after one of the moments has come, stop `span` after the start was done. Moments that
+    come meanwhile are not waited for. The start op says which one it was, and when."""
+
+    def moment_of(line: Op) -> str:
+        return str(line.value[0] if line.f == "role" else line.value)
 
     def fits(line: Op) -> bool:
-        return (line.value[0] if line.f == "role" else line.value) in words
+        return moment_of(line) in awaited.moments and line.time >= (awaited.since or 0)
+
+    def strike(begin: Op, line: Op) -> Iterable[Any]:
+        moment, node = moment_of(line), str(line.node)
+        words = line.observed or (f"becomes {moment}" if line.f == "role" else f"says {moment}")
+        targets = target.at_node(begin.value["targets"], node)
+        said = {"targets": targets, "moment": f"{node} {words}", "moment_at": line.time}
+        # A nanosecond later, so that the same fault at a fixed time also comes after the moment.
+        # A simulated program stands still for its fault, and must not wait for a timer.
+        pause = awaited.after or int(verb_of(moment) not in OF_PROGRAMS)
+        begin = replace(begin, value=begin.value | said)
+        return gen.sleep(pause), *round_(begin, awaited.span, end)
 
     for begin in begins:
-        yield from (gen.when(fits), gen.sleep(after), *round_(begin, span, end))
+        if awaited.gap:
+            yield gen.sleep(round(awaited.gap * rng.uniform(0.5, 1.5)))
+        yield gen.when(fits, partial(strike, begin))
+        if awaited.since is not None:
+            return
 
 
 def _by_the_clock(

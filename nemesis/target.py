@@ -8,32 +8,60 @@ from itertools import product
 from random import Random
 from typing import Any
 
-from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLES, View
+from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLES, THAT_NODE, View
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.error import nearest
 
 ALSO = {"primary": "leader", "master": "leader", "replica": "follower", "backup": "follower"}
+SINGLE = (*ROLES, "one")  # words for one node: twice they mean two
 
 
 def check(targets: Any, further: Sequence[str] = (), *, grudges: bool = False) -> None:
     """Raises ValueError unless `targets` is one target, or a list of targets to draw from.
 
-    A target is a node's name, a list of such, a role, a count, one of the `further` words, or
-    (with `grudges`) a map from each node to the nodes it refuses to hear.
+    A target is a node's name, a role, a count, a list of such that are hit together, one of the
+    `further` words, or (with `grudges`) a map from each node to the nodes it refuses to hear.
     """
-    words = (*ROLES, *COUNTS, *further)
+    words = (*ROLES, *COUNTS, THAT_NODE)
     for target in alternatives(targets):
-        _, target = in_service(target)
         if isinstance(target, dict) and grudges:
             _check_grudge(target)
         elif isinstance(target, list):
-            _check_nodes(target, "target")
-        elif not (isinstance(target, str) and (target in words or is_node(target))):
-            hint = "a word or a list"
-            if isinstance(target, str):
-                meant = ALSO.get(target)
-                hint = f"did you mean {meant!r}?" if meant else nearest(target, set(words))
-            raise ValueError(f"targets: unknown target {target!r}: {hint}")
+            _check_group(target, words, further)
+        else:
+            _check_word(target, (*words, *further))
+    if isinstance(targets, list) and not _is_group(targets):
+        if twice := next((t for t in targets if isinstance(t, str) and targets.count(t) > 1), ""):
+            raise ValueError(
+                f"targets: {twice} is named twice, in a list of which each start picks one entry. "
+                f"To hit several nodes together, write [[{twice}, ...]]. "
+                f"To have it picked more often, write [{twice}, [{twice}], ...]"
+            )
+
+
+def _check_word(target: Any, words: Sequence[str]) -> None:
+    _, target = in_service(target)
+    if not (isinstance(target, str) and (target in words or is_node(target))):
+        hint = _meant(target, words) if isinstance(target, str) else "a word or a list"
+        raise ValueError(f"targets: unknown target {target!r}: {hint}")
+
+
+def _meant(word: str, words: Sequence[str]) -> str:
+    return f"did you mean {ALSO[word]!r}?" if word in ALSO else nearest(word, set(words))
+
+
+def _check_group(group: Sequence[Any], words: Sequence[str], further: Sequence[str]) -> None:
+    if not group or all(map(is_node, group)):
+        _check_nodes(group, "target")
+    for target in group:
+        _, word = in_service(target)
+        if not isinstance(word, str) or word in (EXPENDABLE, *further):
+            raise ValueError(f"targets: {word} cannot be hit together with others")
+        if word not in words and not is_node(word):
+            what = f"expected a node's name, a role or a count, got {word!r}"
+            raise ValueError(f"targets: {what}: {_meant(word, words)}")
+        if group.count(target) > 1 and word not in SINGLE:
+            raise ValueError(f"targets: {target} is named twice: only a role or `one` can be")
 
 
 def _check_grudge(grudge: dict[Any, Any]) -> None:
@@ -118,10 +146,38 @@ def nodes_named(targets: Any) -> list[NodeId]:
 
 
 def alternatives(targets: Any) -> list[Any]:
-    """The targets one of which is drawn at each start. A list of node names is one target."""
-    if isinstance(targets, list) and targets and not all(is_node(word) for word in targets):
-        return targets
-    return [targets]
+    """The targets one of which is drawn at each start. A list of node names is one target, and so
+    is a list of one word several times.
+
+    >>> alternatives(["leader", ["one"]]), alternatives(["follower", "follower"])
+    (['leader', 'one'], [['follower', 'follower']])
+    """
+    if not isinstance(targets, list) or _is_group(targets):
+        return [targets]
+    is_word = [isinstance(one, list) and len(one) == 1 and not is_node(one[0]) for one in targets]
+    return [one[0] if alone else one for one, alone in zip(targets, is_word, strict=True)]
+
+
+def _is_group(targets: list[Any]) -> bool:
+    if all(map(is_node, targets)):
+        return True
+    return isinstance(targets[0], str) and 1 < len(targets) == targets.count(targets[0])
+
+
+def has_that_node(targets: Any) -> bool:
+    """Whether targets name the node at which a moment came."""
+    return bool(at_node(targets, "") != targets)
+
+
+def at_node(targets: Any, node: NodeId) -> Any:
+    """The targets for a moment that came at this node.
+
+    >>> at_node(["that-node", "leader"], "n2")
+    ['n2', 'leader']
+    """
+    if isinstance(targets, list):
+        return [at_node(one, node) for one in targets]
+    return node if targets == THAT_NODE else targets
 
 
 def draws(targets: Any, rng: Random) -> Iterator[Any]:
@@ -143,7 +199,7 @@ def nodes_of(
     take themselves for a leader or head, under whatever epoch.
     """
     if isinstance(target, list):
-        return tuple(sorted(target))
+        return _together(target, view, rng, fit)
     if is_node(target):
         return (target,)
     if target == "primaries":
@@ -166,6 +222,27 @@ def nodes_of(
     return tuple(sorted(rng.sample(pool, count)))
 
 
+def _together(
+    group: Sequence[str], view: View, rng: Random, fit: Sequence[NodeId] | None
+) -> tuple[NodeId, ...]:
+    """Other nodes for each word of a list; empty unless there are some for each."""
+    hit: set[NodeId] = {*filter(is_node, group)}
+    words = [in_service(target) for target in group if not is_node(target)]
+    for service, word in sorted(words, key=lambda pair: pair[1] in COUNTS):  # which can take any
+        seen = view.of(service) if service else view
+        if word in ROLES:
+            holders = [node for node in _holders(word, seen) if node not in hit]
+            nodes: Sequence[NodeId] = [rng.choice(holders)] if holders else []
+        else:
+            able = [*filter(seen.runs, seen.nodes)] if service else fit
+            left = [node for node in (seen.nodes if able is None else able) if node not in hit]
+            nodes = nodes_of(word, seen, rng, left)
+        if not nodes:
+            return ()
+        hit.update(nodes)
+    return tuple(sorted(hit))
+
+
 def nobody(target: Any) -> str:
     """Why a target names no node now: nobody has the role, or of those that are counted none is
     fit.
@@ -175,6 +252,8 @@ def nobody(target: Any) -> str:
     """
     if target in ROLES:
         return f"no node is {target} now"
+    if isinstance(target, list):
+        return f"there are too few nodes for {' and '.join(target)} now"
     return "no node is primary now" if target == "primaries" else "no node is left to be hit"
 
 

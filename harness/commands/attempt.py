@@ -87,6 +87,12 @@ def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:
     is_at_hand = plan.system.name.startswith("__main__:")  # which another process cannot import
     if plan.driver != "live" or not is_here or is_at_hand or not unshare.may_take_rights():
         return do(plan)
+    return apart(do, plan)
+
+
+def apart(do: Callable[[Plan], R], plan: Plan) -> R:
+    """`do(plan)` in a process of its own. Raises what it raises, and WorldError where that process
+    ends."""
     ((_, _, came),) = carry_out(do, [plan], 1, patience)
     if isinstance(came, WorldError):
         raise came

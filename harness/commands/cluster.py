@@ -37,6 +37,7 @@ from weaklink.harness.commands.away import Errand, Files, read, write
 from weaklink.harness.commands.crew import FOREVER, STOPPING
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import WorldError
+from weaklink.harness.hash_seed import FIXED
 from weaklink.harness.live.hosts import upload
 from weaklink.harness.live.hosts.unpack import cache, unpack
 from weaklink.harness.outcome import RunResult
@@ -270,6 +271,7 @@ class _Crew(WorkerPlugin):  # type: ignore[misc]
                 pass_fds=[theirs.fileno()],
                 env={
                     **os.environ,
+                    **FIXED,
                     "PYTHONPATH": os.pathsep.join(filter(None, paths)),
                     "TMPDIR": self._temporary,
                 },

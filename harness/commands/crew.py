@@ -15,6 +15,7 @@ from time import monotonic, sleep
 from types import ModuleType
 from typing import Any, Generic, NoReturn, TypeVar
 
+from weaklink.harness import hash_seed
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import WorldError
 from weaklink.harness.live.hosts import unshare
@@ -86,7 +87,8 @@ class _Worker(Generic[T, R]):
         self._process = context.Process(target=_work, args=given, daemon=False)
         main, sys.modules["__main__"] = sys.modules["__main__"], ModuleType("__main__")
         try:
-            self._process.start()  # which would run a script of the user's own once more
+            with hash_seed.inherited():  # by the server, if this starts it
+                self._process.start()  # which would run a script of the user's own once more
         finally:
             sys.modules["__main__"] = main
         theirs.close()

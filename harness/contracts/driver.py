@@ -64,7 +64,7 @@ class Setup(Struct, frozen=True):
     nodes live (a plan's word: "local", "namespaces", or a list of ssh:// addresses); only the live
     driver can do others than local. `promises`: what is to be asked meanwhile, and in the end.
     `changed` makes the system again for a node that is upgraded, whose service has these options,
-    too.
+    too. `moments` are those that faults wait for (harness/moment.py).
     """
 
     spec: SystemSpec
@@ -79,6 +79,7 @@ class Setup(Struct, frozen=True):
     hosts: str | tuple[str, ...] = "local"
     promises: Sequence[Promise] = ()
     changed: Callable[[NodeId, Mapping[str, Any]], System] = unchanging
+    moments: Sequence[str] = ()
 
 
 class Ending(Struct, frozen=True):

@@ -24,6 +24,7 @@ DEEDS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # what can be done to
 # Words for nodes that a fault aims at: by what they say they are, or by how many (nemesis.target).
 ROLES = ("leader", "head", "tail", "middle", "manager", "follower")
 EXPENDABLE = "expendable"
+THAT_NODE = "that-node"  # the one at which the moment came that a fault has waited for
 COUNTS = ("one", EXPENDABLE, "minority", "majority", "minority-third", "primaries", "all")
 
 REPLACE = "replace-node"  # of an administrator: exchange a member for a new one of its name

@@ -6,7 +6,8 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any, Protocol, TypeVar, get_args
+from types import UnionType
+from typing import Any, Protocol, TypeVar, Union, get_args, get_origin
 
 from msgspec import Struct
 
@@ -129,6 +130,12 @@ class System(Protocol):
     def invariants(self) -> Invariants:
         """A new watcher for one run."""
         return NoInvariants()
+
+
+def types_in(union: Any) -> list[type]:
+    """The types in a union of messages or records, or the one type where there is no union."""
+    parts = get_args(union) if get_origin(union) in (Union, UnionType) else (union,)
+    return [get_origin(part) or part for part in parts]
 
 
 def node_names(count: int, prefix: str = "n", first: int = 1) -> tuple[NodeId, ...]:

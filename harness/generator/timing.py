@@ -157,23 +157,24 @@ class When(Struct, frozen=True):
     """Emits nothing before a line of a node that fits."""
 
     fits: Callable[[Op], bool]
+    then: Callable[[Op], Source]
     is_asked: bool = False
-    is_over: bool = False
 
     hears = True
 
     def op(self, ctx: Context) -> Step:
-        return None if self.is_over else (PENDING, When(self.fits, True))
+        return PENDING, When(self.fits, self.then, True)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         fits = self.is_asked and event.f in NODE_LINES and self.fits(event)
-        return When(self.fits, True, True) if fits else self
+        return lift(self.then(event)) if fits else self
 
 
-def when(fits: Callable[[Op], bool]) -> Generator:
+def when(fits: Callable[[Op], bool], then: Callable[[Op], Source] = lambda line: None) -> Generator:
     """No op before a node says something of itself (a line of f "role" or "state") that `fits`;
-    then it ends. What was said before it was first asked does not count."""
-    return When(fits)
+    `then` the ops of what is made of that line. What was said before it was first asked does not
+    count."""
+    return When(fits, then)
 
 
 class CycleTimes(Among, frozen=True):

@@ -52,11 +52,13 @@ from weaklink.harness.live.hosts.host import (
 from weaklink.harness.live.hosts.local import LocalHosts, Reaper
 from weaklink.harness.live.hosts.namespaces import Namespaces, why_not_as_local
 from weaklink.harness.live.hosts.simulated import SimulatedFabric, SimulatedHosts
+from weaklink.harness.live.lookout import look_out
 from weaklink.harness.live.network.fabric import Fabric
 from weaklink.harness.live.network.filtered import Filtered, why_no_netem, why_not, without_netem
 from weaklink.harness.live.network.proxied import Proxied
 from weaklink.harness.live.network.relayed import Relayed
 from weaklink.harness.live.options import AUTO, NFT, PROXY, Options
+from weaklink.harness.moment import OF_PROGRAMS, Awaited
 from weaklink.harness.rng import stream
 
 READY_LIMIT = 30.0  # seconds; a busy machine takes ten for a Python to import
@@ -81,7 +83,8 @@ class Cluster:
         self._ahead = AN_HOUR if moves_clocks(setup.nemesis) else 0
         self.roles = Roles()
         self.ills = Ills()
-        self.members = Members(setup.system.nodes)
+        self.awaited = Awaited(setup.moments, self.roles.begins)
+        self.members = Members(setup.system.nodes, self.awaited)
         self.tags: set[str] = set()
         self.unhealthy: list[str] = []
         self.hindered: list[str] = []  # what went wrong through no fault of the nodes
@@ -115,6 +118,15 @@ class Cluster:
     async def _lay(self) -> Fabric:
         """What is to lie between the nodes. Raises WorldError."""
         return await fabric_of(self._setup, self.hosts, self._options, self.secret, self.failed)
+
+    def look_out(self) -> None:
+        """From now on watch the logs and files of programs, where a fault waits for them."""
+        for member in self._members.values() if self.awaited.has(*OF_PROGRAMS) else ():
+            is_simulated = isinstance(self.hosts, SimulatedHosts)
+            if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch(member.name, self.roles):
+                continue
+            where = member.name, member.host, member.runs
+            self._keep(look_out(self.awaited, *where, is_simulated=is_simulated))
 
     def view(self) -> View:
         """The cluster now."""
@@ -381,6 +393,7 @@ class Cluster:
             member.host.address,
             self.fabric.ports(me),
             self.secret,
+            tuple(setup.moments),
         )
         listening = await self._ask(member, begin, READY_LIMIT)
         await self.fabric.attach(me, (listening.nodes, listening.clients))
@@ -411,7 +424,7 @@ class Cluster:
         if isinstance(note, control.RoleNote):
             self.roles.take(member.name, Role(note.role, note.epoch, note.group))
         elif isinstance(note, control.StateNote):
-            self.roles.begins(member.name, note.state)
+            self.roles.begins(member.name, note.state, note.words)
         elif isinstance(note, control.MembersNote):
             self.members.note({"members": note.members, "epoch": note.epoch})
         elif isinstance(note, control.Stranger):
@@ -462,6 +475,10 @@ class Member:
         self.answer: asyncio.Future[Any] | None = None  # what the next order is answered with
         self.peak_mb = 0.0
         self.syncs = 0
+
+    def runs(self) -> bool:
+        """Whether it is up, and not paused."""
+        return self.running is not None and not self.paused
 
     def variables(self) -> dict[str, str]:
         """What every node finds in its environment, at this start of it."""

@@ -21,7 +21,7 @@ from weaklink.harness.contracts.protocol import Dump, NodeId
 class Begin(Struct, frozen=True, tag=True):
     """To a node: who it is. `peers` are the addresses and ports to reach the others by; it listens
     at `address`, on `ports` (for nodes, for clients; 0: any). By `secret` the run's processes know
-    one another."""
+    one another. It tells of the `moments` that faults wait for."""
 
     me: NodeId
     spec: SystemSpec
@@ -32,6 +32,7 @@ class Begin(Struct, frozen=True, tag=True):
     address: str
     ports: tuple[int, int]
     secret: bytes
+    moments: tuple[str, ...] = ()
 
 
 class Go(Struct, frozen=True, tag=True):
@@ -85,9 +86,10 @@ class RoleNote(Struct, frozen=True, tag=True):
 
 
 class StateNote(Struct, frozen=True, tag=True):
-    """From a node: its core has said what it begins."""
+    """From a node: its core has said what it begins; or another moment has come, in `words`."""
 
     state: str
+    words: str = ""
 
 
 class MembersNote(Struct, frozen=True, tag=True):

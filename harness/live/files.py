@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.error import shortened
@@ -73,6 +74,30 @@ def part(path: str, start: int) -> bytes:
     with open(path, "rb") as file:
         file.seek(start)
         return file.read(PART)
+
+
+def grown(path: str, start: int | None) -> tuple[int, bytes]:
+    """Where a log ends now, and what it has from a byte on; nothing for None. One that was emptied
+    is read from its beginning."""
+    size = os.path.getsize(path)
+    if start is None or start == size:
+        return size, b""
+    start = 0 if size < start else start
+    more = part(path, start)
+    return start + len(more), more
+
+
+def marks(folder: str, is_exact: bool) -> dict[str, list[int]]:
+    """The files below a folder by their paths from there, each with its inode, time of change and
+    size. Unless it `is_exact` the first two are 0."""
+    found = {}
+    for above, _, names in os.walk(folder):
+        for path in (os.path.join(above, name) for name in names):
+            with suppress(OSError):  # it is gone again
+                status = os.lstat(path)
+                exact = [status.st_ino, status.st_mtime_ns] if is_exact else [0, 0]
+                found[path[len(folder) + 1 :]] = [*exact, status.st_size]
+    return dict(sorted(found.items()))
 
 
 def drop_empty(path: str) -> None:

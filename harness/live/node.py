@@ -35,6 +35,7 @@ from weaklink.harness.live.clocks import NodeClock, Timers
 from weaklink.harness.live.disks import log
 from weaklink.harness.live.disks.log import Disk, DiskFaults
 from weaklink.harness.live.network.connections import Codec, Connection, Dial, Door, Place, Received
+from weaklink.harness.moment import OF_CORES, RECEIVES, Awaited
 from weaklink.harness.rng import stream
 
 FIRST_LIMIT = 1.0  # seconds that a node waits for its peers, who may be busy, before it starts
@@ -57,6 +58,7 @@ class Node:
         self._core: Core | None = None
         self._disk: Any = None
         self._network: Any = None
+        self._awaited: Awaited | None = None
         self.channel = control.Channel(control.ToNode, self._ordered, process.leave)
 
     def _ordered(self, order: control.ToNode) -> None:
@@ -77,6 +79,8 @@ class Node:
         system = build.system(begin.spec, is_given=True)
         me = self._me = begin.me
         self._core = system.node(me, stream(begin.seed, f"{me}/{begin.incarnation}"))
+        awaited = Awaited(begin.moments, lambda _, *it: self.channel.send(control.StateNote(*it)))
+        self._awaited = awaited if awaited.has(*OF_CORES) else None
         wal = Path(begin.data)
         self._clock.obey(wal.with_name(clocks.FILE))
         faults = DiskFaults(wal.with_name(log.FILE))
@@ -111,6 +115,8 @@ class Node:
 
     def _received(self, source: NodeId, message: Message) -> None:
         if self._core is not None and self._clock.origin:
+            if self._awaited:
+                self._awaited.named(self._me, RECEIVES, type(message).__name__)
             self._carry_out(self._core.receive(source, message, self._clock.now()))
 
     def _fired(self, name: str, now: Nanos) -> None:
@@ -121,6 +127,8 @@ class Node:
         held = self._held
         for effect in effects:
             kind = type(effect)
+            if self._awaited and not (held and kind is Send):  # which is told when it leaves
+                self._awaited.effect(self._me, effect)
             if kind is Send:
                 if held:
                     held.append(effect)  # type: ignore[arg-type]
@@ -147,6 +155,8 @@ class Node:
         if self._held:
             self._held.append(effect)
         elif isinstance(effect, Send):
+            if self._awaited:
+                self._awaited.effect(self._me, effect)
             self._network.send(effect.to, effect.message)
         elif isinstance(effect, control.Dumped):
             self.channel.send(effect)

@@ -31,6 +31,7 @@ from weaklink.harness.live.hosts.host import Task
 from weaklink.harness.live.network.fabric import Fabric
 from weaklink.harness.live.options import Options
 from weaklink.harness.message_log import MessageLog
+from weaklink.harness.moment import RECEIVES, SENDS
 from weaklink.harness.op import UNREADABLE
 from weaklink.harness.rng import stream
 
@@ -166,18 +167,19 @@ class Speakers(Cluster):
 
     def _asked(self, node: NodeId, client: NodeId, body: Body, line: bytes) -> bool:
         """A request has arrived; where the program is down, it is refused as a connection is."""
-        if self._tell(node, line):
+        if self._tell(node, body, line):
             return True
         answer = {"type": "error", "code": DOWN, "text": f"{node} is down"}
         answer["in_reply_to"] = body["msg_id"]
         asyncio.get_running_loop().call_soon(self._received, node, client, answer)
         return False
 
-    def _tell(self, node: NodeId, line: bytes, *, at_once: bool = False) -> bool:
+    def _tell(self, node: NodeId, body: Body, line: bytes, *, at_once: bool = False) -> bool:
         """A message has arrived; nobody hears it where the program is down."""
         if self._members[node].running is None:
             return False
         self._ears[node].hear(line, at_once=at_once)
+        self.awaited.named(node, RECEIVES, str(body.get("type")))
         return True
 
     def _said(self, member: Member, line: bytes) -> None:
@@ -188,6 +190,7 @@ class Speakers(Cluster):
             self._accuse(member, line, str(error))
             return
         if message.dest != HARNESS:
+            self.awaited.named(member.name, SENDS, str(message.body.get("type")))
             if not self._pass_on(member.name, message, line):
                 self._accuse(member, line, f"there is no node {message.dest!r}")
         elif member.answer is not None and not member.answer.done():
@@ -199,7 +202,8 @@ class Speakers(Cluster):
         to = message.dest
         if to in self._members:
             is_answer = source in self._services
-            parcel = Parcel(source, line, lambda: self._tell(to, line, at_once=is_answer))
+            arrive = partial(self._tell, to, message.body, line, at_once=is_answer)
+            parcel = Parcel(source, line, arrive)
             self._wires.carry((source, to), self._delay(), parcel)
         elif to in self._services:
             parcel = Parcel(source, line, lambda: self._serve(message))

@@ -10,7 +10,7 @@ from weaklink.harness.clock import MS, Nanos, duration
 from weaklink.harness.error import nearest
 
 Options = Mapping[str, Any]
-SCHEDULE = frozenset({"interval", "at", "for", "every", "when", "after"})  # of a fault
+SCHEDULE = frozenset({"interval", "at", "for", "every", "when", "after", "from"})  # of a fault
 MOST = 100_000  # that a workload may have of anything
 
 

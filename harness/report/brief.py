@@ -385,11 +385,13 @@ def _errors(history: History) -> tuple[str, ...]:
 def _fault(fault: FaultInterval, done: Sequence[Event]) -> Fault:
     """A fault with what was counted when it began and when it ended."""
     counts: dict[str, Any] = {}
+    label = fault.label
     for event in done:
         is_own = event.package == fault.package and kind_of(event.f) is kind_of(fault.f)
         if is_own and event.done in (fault.start, fault.end):
             counts |= event.proof
-    return Fault(clean(fault.label), fault.start, fault.end if fault.ended else None, proof(counts))
+            label += f", when {event.moment}" if event.moment else ""
+    return Fault(clean(label), fault.start, fault.end if fault.ended else None, proof(counts))
 
 
 def _around(lines: Sequence[LogLine], time: Nanos) -> tuple[LogLine, ...]:

@@ -340,7 +340,7 @@ def _fault(event: Event, waits: Mapping[int, str]) -> dict[str, str]:
         "time": at_time(event.asked),
         "f": event.f,
         "colour": kind.colour if kind else OTHER_COLOUR,
-        "shape": event.shape,
+        "shape": f"{event.shape}, when {event.moment}" if event.moment else event.shape,
         "state": f"{state}: {event.why}" if event.why else state,
         "tone": happened,
         "proof": proof(event.proof),

@@ -56,6 +56,7 @@ from weaklink.harness.inject import (
     refusal,
 )
 from weaklink.harness.interpreter import Command, Inject, Invoke, Stop, Wake
+from weaklink.harness.moment import OF_CORES, Awaited
 from weaklink.harness.op import INFO, Op
 from weaklink.harness.rng import stream
 from weaklink.harness.sim.cluster import Client, Clock, Endpoint, Network, Node, Work
@@ -109,7 +110,8 @@ class SimRun:
         self.journal = Journal(setup.folder)
         self.roles = Roles()
         self.ills = Ills()
-        self.members = Members(setup.system.nodes)
+        awaited = Awaited(setup.moments, self.roles.begins)
+        self.members = Members(setup.system.nodes, awaited)
         self.invariants = setup.system.invariants()
         self.checked = 0  # times
         self.todo: list[Command | None] = []  # None: the run is over
@@ -134,6 +136,7 @@ class SimRun:
             self._observed,
             self._cannot_write,
             wire_of(setup.system),
+            awaited if awaited.has(*OF_CORES) else None,
         )
         self.nodes: dict[NodeId, Node] = {}
         for name in everyone(setup.system):

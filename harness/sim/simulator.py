@@ -27,9 +27,12 @@ from weaklink.harness.contracts.protocol import (
     NodeId,
     Note,
     Observe,
+    Persist,
     Send,
     SetTimer,
+    Snapshot,
 )
+from weaklink.harness.moment import RECEIVES, Awaited
 from weaklink.harness.op import Op
 from weaklink.harness.sim.cluster import Endpoint, Link, Network, Node, Timer, Work, Written
 from weaklink.harness.sim.wire import Wire
@@ -39,10 +42,12 @@ Event = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]
 
 class Simulator:
     """Time, the queue, and the endpoints. `completed`, `noted` and `observed` are told of Complete,
-    Note and Observe; `cannot_write` of a node whose disk is full, and which must end."""
+    Note and Observe; `cannot_write` of a node whose disk is full, and which must end. What nodes
+    receive, send and persist goes to `awaited`, where a fault waits for such a moment."""
 
     __slots__ = (
         "_hash",
+        "awaited",
         "cannot_write",
         "completed",
         "deliver_",
@@ -71,6 +76,7 @@ class Simulator:
         observed: Callable[[Any, Op], None] = lambda who, op: None,
         cannot_write: Callable[[Any], None] = lambda who: None,
         wire: Wire | None = None,
+        awaited: Awaited | None = None,
     ) -> None:
         self.network = network
         self.random_disk = disk
@@ -81,6 +87,7 @@ class Simulator:
         self.observed = observed
         self.cannot_write = cannot_write
         self.wire = wire
+        self.awaited = awaited
         self.now: Nanos = 0
         self.seq = 0
         self.queue: list[Event] = []
@@ -148,6 +155,8 @@ class Simulator:
             return
         now = self.now
         self.trace.append(now << 16 | link.code)
+        if self.awaited and target.is_node:
+            self.awaited.named(target.name, RECEIVES, type(message).__name__)
         clock = target.clock
         effects = core.receive(link.source, message, now if clock is None else clock.read(now))
         if effects or self.wire:  # which finds what is no list of effects
@@ -209,6 +218,8 @@ class Simulator:
         assert node.core is not None
         now = self.now
         self.trace.append(now << 16 | node.index)
+        if self.awaited:
+            self.awaited.named(node.name, RECEIVES, type(message).__name__)
         clock = node.clock
         effects = node.core.receive(source, message, now if clock is None else clock.read(now))
         if node.work is None:
@@ -276,6 +287,10 @@ class Simulator:
         """Carry out effects in order, up to one that has to wait for the disk."""
         if self.wire:
             effects = self.wire(me.name, effects)
+        if self.awaited and me.is_node:
+            effects = list(effects)
+            for one in _at_once(effects):
+                self.awaited.effect(me.name, one)
         me.mark = self.seq
         links = me.links
         rest: Iterator[Any] = iter(effects)
@@ -389,3 +404,13 @@ class Simulator:
         self.queue[:] = [e for e in self.queue if e[1] not in lost]
         heapify(self.queue)
         return len(lost)
+
+
+def _at_once(effects: Iterable[Effect]) -> Iterator[Effect]:
+    """The effects that a node carries out before it has to wait for its disk."""
+    waits = False
+    for effect in effects:
+        if waits and not isinstance(effect, Written):
+            return
+        waits = waits or isinstance(effect, Persist | Snapshot)
+        yield effect

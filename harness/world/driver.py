@@ -15,14 +15,17 @@ from typing import Any
 import msgspec
 
 from weaklink.harness import assertion
-from weaklink.harness.clock import SECOND, show
+from weaklink.harness.clock import SECOND, US, Nanos, show
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.error import WeaklinkError, WorldError
 from weaklink.harness.lies.client import Lie
+from weaklink.harness.live import files
 from weaklink.harness.live.hosts.probe import path
+from weaklink.harness.moment import CREATES, LOGS, WRITES, Awaited
+from weaklink.harness.node_log import LOG
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.rng import stream
 from weaklink.harness.sim.options import Options
@@ -39,6 +42,7 @@ from weaklink.harness.world.world import CONTROLLER, World
 SENDS, CHANGES = "doom sends", "doom"
 DOOMS = ("", SENDS, CHANGES, CHANGES)
 POINTS = 8  # of that kind, at one of which it is
+STANDS = 10 * US  # a node stands still so long at a moment that a fault waits for
 OF_THE_WORLD = ("latency", "jitter", "fsync", "date", "depth", "choices")  # of the options
 COMPILED = (
     "Python had to compile installed packages first, so a replay of this run may differ. "
@@ -78,7 +82,8 @@ class WorldDriver:
             folder = setup.folder or Path(world.folder, "run")
             folder.mkdir(parents=True, exist_ok=True)
             with closing(Apart(Path(world.folder), folder)) as apart:
-                run = _Run(world, steps, on_status, (self._plan or setup, folder, self._lie))
+                told = self._plan or setup, folder, self._lie
+                run = _Run(world, steps, on_status, told, setup.moments)
                 ending = run.drive(_libraries(setup.system))
                 world.end()
                 with suppress(OSError):  # a full disk costs no verdict
@@ -129,6 +134,7 @@ class _Run:
         steps: Steps,
         on_status: Callable[[Status], None],
         told: tuple[Plan | Setup, Path, Lie | None],
+        moments: Sequence[str],
     ) -> None:
         self._world, self._steps, self._on_status = world, steps, on_status
         self._told = told
@@ -139,6 +145,11 @@ class _Run:
         ] = {}  # the files that programs are given, by their folders
         self._ending: Ending | WeaklinkError | None = None
         self._environment = visible({**os.environ, "PATH": path()})
+        self._awaited = Awaited(moments, self._come)
+        self._read: dict[str, int | None] = {}  # of each node that is watched: bytes of its log
+        self._stands: dict[str, Nanos] = {}  # until when nodes stand still at a moment
+        for host in world.hosts.values():
+            host.watched = (self._awaited.has(LOGS), self._awaited.has(CREATES, WRITES))
         world.ended = self._ended
         world.calls = {
             "plan": lambda: pickle.dumps(self._told),
@@ -156,6 +167,8 @@ class _Run:
             "mend": world.network.mend,
             "passed": lambda: world.network.passed,
             "lead": self._lead,
+            "watch": self._watch,
+            "changed": self._changed,
         }
 
     def drive(self, libraries: Sequence[str]) -> Ending:
@@ -180,8 +193,8 @@ class _Run:
             ours = given | {path.name for path in folder.glob(assertion.FILES)}
             yield from (f"{folder.name}/{it}" for it in sorted({*os.listdir(folder)} - ours))
             home = Path(self._world.folder, folder.name)
-            files = sorted(it.relative_to(home) for it in home.rglob("*") if _has_data(it))
-            yield from (f"~/{file} of {folder.name}" for file in files)
+            left = sorted(it.relative_to(home) for it in home.rglob("*") if _has_data(it))
+            yield from (f"~/{file} of {folder.name}" for file in left)
 
     def _ended(self, process: Process) -> None:
         if process.name == CONTROLLER and not process.parent:
@@ -268,7 +281,7 @@ class _Run:
         """Whether a node is to be killed at a point of its work, and not at once."""
         process = self._started[number]
         is_up = process.number in self._world.processes and not process.host.is_paused
-        if not is_up:
+        if not is_up or self._world.now < self._stands.get(process.host.name, 0):
             return False
         choose = self._world.schedule.choose
         kind = DOOMS[choose(f"doom {process.name}", len(DOOMS)) % len(DOOMS)]
@@ -302,6 +315,38 @@ class _Run:
         self._world.hosts[process.host.name].is_paused = False
         self._world.kill(process)
         return process.code or 0
+
+    # Moments
+
+    def _watch(self, node: str) -> bool:
+        """Whether a node says itself what it logs and writes, which counts from now on."""
+        started = [process for process in self._started.values() if process.host.name == node]
+        if not self._world.floor or any(isinstance(process, Beside) for process in started):
+            return False
+        self._read[node] = None
+        self._changed(node, "", False)
+        return True
+
+    def _changed(self, node: str, path: str, is_new: bool) -> Nanos:
+        """A node has changed a file in its data folder, or its log for "". Returns for how long it
+        stands still, so that a fault can strike there."""
+        if node not in self._read:
+            return 0
+        before = self._stands.pop(node, 0)
+        if path:
+            self._awaited.file(node, path, is_new=is_new)
+        else:
+            log = f"{self._world.hosts[node].folder}/{LOG}"
+            self._read[node], more = files.grown(log, self._read[node])
+            self._awaited.log(node, more)
+        has_come = node in self._stands
+        self._stands.setdefault(node, before)
+        return STANDS * has_come
+
+    def _come(self, node: str, moment: str, words: str) -> None:
+        world = self._world
+        self._stands[node] = world.now + STANDS
+        world.at(world.now, world.give, self._controller, [("moment", node, moment, words)])
 
     # Links
 

@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.error import WorldError
+from weaklink.harness.hash_seed import FIXED
 from weaklink.harness.live import files
 from weaklink.harness.world import confined, template
 from weaklink.harness.world.disk import Disk
@@ -38,7 +39,7 @@ Item = tuple[Any, ...]
 class Host:
     """A simulated machine: its address, its ports, and what is wrong with it. A node's has the
     node's `folder`, and a `disk` where power is to be cut. Its clock counts `speed` ns while the
-    world's counts a second."""
+    world's counts a second. `watched` is whether faults wait for its log, and for its files."""
 
     def __init__(self, name: str, address: str) -> None:
         self.name, self.address = name, address
@@ -47,6 +48,7 @@ class Host:
         self.speed = SECOND
         self.folder = ""
         self.disk: Disk | None = None
+        self.watched = (False, False)
         self.ports: dict[tuple[str, Any], Port] = {}  # those in use, by their kind and number
         self.lingering: dict[Any, tuple[Nanos, bool]] = {}  # until when ports are kept, and whether
         # for those alone who do not reuse them
@@ -130,7 +132,7 @@ class Process:
         ours = {
             "LD_PRELOAD": ":".join(filter(None, (floor, environment.get("LD_PRELOAD")))),
             "PYTHONPATH": path,
-            "PYTHONHASHSEED": "0",
+            **FIXED,
             "MALLOC_ARENA_MAX": "1",  # else threads draw lots for memory, and addresses differ
             "OPENBLAS_NUM_THREADS": "1",  # numpy's threads would not take turns
         }

@@ -321,6 +321,7 @@ class World:
             "host": host.name,
             "folder": host.folder,
             "is_kept": host.disk is not None,
+            "watched": host.watched,
             "address": host.address,
             "names": names,
             "wall": host.wall,

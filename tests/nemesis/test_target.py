@@ -7,7 +7,9 @@ from random import Random
 import pytest
 
 from tests.nemesis.world import World
+from weaklink.harness.build import load_plan
 from weaklink.harness.contracts.nemesis import Role, View
+from weaklink.harness.error import PlanError
 from weaklink.nemesis import target
 
 CHAIN = {
@@ -153,3 +155,47 @@ def test_the_leader_of_a_service_is_its_own_where_another_has_one_too() -> None:
         assert {target.nodes_of("leader", view.of(name), Random(seed)) for seed in range(9)} == {
             own
         }
+
+
+@pytest.mark.parametrize(
+    ("targets", "leaders", "others"),
+    [
+        (["follower", "follower"], {0}, {2}),
+        ([["leader", "follower"]], {1}, {1}),
+        ([["one", "leader"]], {1}, {1}),
+        ([["n2", "follower"]], {0}, {2}),
+        (["one", "one"], {0, 1}, {1, 2}),
+        (["leader", "follower"], {0, 1}, {0, 1}),
+    ],
+)
+def test_a_word_twice_and_a_list_in_a_list_mean_different_nodes(targets, leaders, others):
+    target.check(targets)
+    roles = {"n1": Role("leader", 1)}
+    drawn = [one for one in target.alternatives(targets) for _ in range(20)]
+    hits = [named(one, 3, roles, seed=seed) for seed, one in enumerate(drawn)]
+    assert {hit.count("n1") for hit in hits} == leaders
+    assert {len({*hit} - {"n1"}) for hit in hits} == others
+
+
+def test_two_followers_are_not_one():
+    two, roles = ["follower", "follower"], {"n1": Role("leader", 1)}
+    assert named(two, 2, roles) == ()
+    assert target.nobody(two) == "there are too few nodes for follower and follower now"
+
+
+@pytest.mark.parametrize(
+    ("fault", "targets", "words"),
+    [
+        ("kill", ["leader", "follower", "follower"], "follower is named twice"),
+        ("kill", ["all", "all"], "all is named twice"),
+        ("kill", ["follower"] * 3, "follower is named 3 times, for 2 such nodes"),
+        ("kill", [["leader", "tail"]], "has no tail"),
+        ("kill", [["leader", "folower"]], "did you mean 'follower'"),
+        ("partition", [["leader", "bridge"]], "bridge cannot be hit together with others"),
+        ("partition", ["one"] * 3, "cuts nothing"),
+    ],
+)
+def test_lists_that_could_be_misread_or_never_be_hit_are_refused(fault, targets, words):
+    nemesis = [{"fault": fault, "targets": targets}]
+    with pytest.raises(PlanError, match=words):
+        load_plan({"system": "raft", "workload": "register", "nemesis": nemesis})

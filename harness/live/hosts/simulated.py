@@ -19,6 +19,7 @@ import msgspec
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.error import WorldError
+from weaklink.harness.inject import Roles
 from weaklink.harness.live import files
 from weaklink.harness.live.control import Channel
 from weaklink.harness.live.hosts.host import GONE, CommandResult, Here, Host, Pipe, Task
@@ -105,6 +106,15 @@ class SimulatedHosts:
         """At 127.0.0.1 these ports are those of these nodes, wherever somebody connects."""
         for port, node in ports.items():
             ask("lead", port, node)
+
+    def watch(self, node: NodeId, roles: Roles) -> bool:
+        """Whether the world sees what this node logs and writes. It then tells `roles` of each
+        moment that a fault waits for, while the node stands still."""
+        from weaklink_inside import sockets
+
+        loop = asyncio.get_running_loop()
+        sockets.items["moment"] = lambda *said: loop.call_soon_threadsafe(roles.begins, *said)
+        return bool(ask("watch", node))
 
     async def close(self) -> None:
         """The world ends all."""

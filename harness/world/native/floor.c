@@ -41,7 +41,7 @@ int64_t *weaklink_clock, *weaklink_disk; /* control files: program_clocks.py, lo
 
 /* What is handed on, as in floor.py. Of sockets the answer is what the call returns, or an errno, made
  * negative. */
-enum { SLEEP, SYNC, SYNC_MAPPED, DOOM, LOCKED,
+enum { SLEEP, SYNC, SYNC_MAPPED, DOOM, CHANGED, LOCKED,
        SOCKET, CONNECT, SEND, RECV, SHUT, POLL, CLOSE, OPTION, NAME, PEER, ADDRESS };
 long (*weaklink_call)(int what, int fd, const void *data, long size, long more);
 
@@ -288,6 +288,26 @@ static int can_change(const char *path, int fd, int grows) {
     return 0;
 }
 
+enum { LINES = 900 }; /* descriptors from here on lead to the world (line.py) */
+enum { OF_LOG, OF_FILES };
+int weaklink_tells[2]; /* whether a fault waits for a line of the log, and for a change of a file */
+
+/* After a file was changed, given by its path or descriptor: a fault may strike just here. */
+static void changed(const char *path, int fd, int is_new) {
+    char link[40], found[PATH_MAX];
+    int is_log = !path && (fd == 1 || fd == 2), before = errno;
+    if (!weaklink_tells[is_log ? OF_LOG : OF_FILES] || fd >= LINES) return;
+    if (!is_ours || is_asking || !weaklink_call) return;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (is_log) {
+        hand_on(CHANGED, fd, NULL, 0, 0);
+    } else if (realpath(path ? path : link, found) && is_data(found)) {
+        const char *name = found + strlen(weaklink_data) + 1;
+        hand_on(CHANGED, fd, name, strlen(name), is_new);
+    }
+    errno = before;
+}
+
 /* Before a sync, which makes a difference to who is killed by a power cut. */
 void weaklink_syncs(const char *path) { can_change(path, -1, 0); }
 
@@ -319,7 +339,6 @@ int mkdir(const char *path, mode_t mode) {
     return 0;
 }
 
-enum { LINES = 900 }; /* descriptors from here on lead to the world (line.py) */
 static char is_chance[LINES];
 
 int open64(const char *path, int flags, ...) {
@@ -327,11 +346,12 @@ int open64(const char *path, int flags, ...) {
     va_start(rest, flags);
     int mode = va_arg(rest, int);
     va_end(rest);
-    int is_new = flags & O_TRUNC || (flags & O_CREAT && access(path, F_OK));
+    int is_made = flags & O_CREAT && access(path, F_OK), is_new = is_made || flags & O_TRUNC;
     int fd = syscall(SYS_openat, AT_FDCWD, path, flags, mode);
     if (fd >= 0 && is_new && strncmp(path, "/dev/", 5)) stamp(fd, NULL, NULL, 0);
     if (fd >= 0 && fd < LINES)
         is_chance[fd] = !strcmp(path, "/dev/urandom") || !strcmp(path, "/dev/random");
+    if (fd >= 0 && is_new) changed(path, -1, is_made);
     return fd;
 }
 int open(const char *path, int flags, ...) __attribute__((alias("open64")));
@@ -341,6 +361,7 @@ static ssize_t written(int fd, ssize_t size) {
     struct stat file;
     if (size > 0 && fd > 2 && fd < LINES && !fstat(fd, &file) && S_ISREG(file.st_mode))
         stamp(fd, NULL, NULL, 0);
+    if (size > 0) changed(NULL, fd, 0);
     if (size > 0 && *weaklink_data && fcntl(fd, F_GETFL) & O_DSYNC) sync_file(SYNC, fd, NULL);
     return size;
 }
@@ -363,12 +384,16 @@ ssize_t writev(int fd, const struct iovec *from, int count) {
 }
 
 int ftruncate64(int fd, off64_t size) {
-    return can_change(NULL, fd, 0) ? syscall(SYS_ftruncate, fd, size) : -1;
+    if (!can_change(NULL, fd, 0) || syscall(SYS_ftruncate, fd, size)) return -1;
+    changed(NULL, fd, 0);
+    return 0;
 }
 int ftruncate(int fd, off_t size) { return ftruncate64(fd, size); }
 
 int rename(const char *from, const char *to) {
-    return can_change(from, -1, 0) ? syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0) : -1;
+    if (!can_change(from, -1, 0) || syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0)) return -1;
+    changed(to, -1, 1);
+    return 0;
 }
 
 int unlink(const char *path) {

@@ -60,6 +60,13 @@ def doom(changes):
         ctypes.c_int64.in_dll(clock.floor, "weaklink_doom").value = changes
 
 
+def _changed(fd, path, size, is_new):
+    """A file in the node's data has changed, or its log for no path. A fault may wait for that."""
+    name = os.fsdecode(ctypes.string_at(path, size)) if size else ""
+    if stands := line.ask("changed", line.me["host"], name, bool(is_new)):
+        threads.stand(clock.now() + stands)
+
+
 def _locked(fd, lock, size, more):
     """Another thread holds this lock, and waits for the world."""
     threads.wait(lambda: not ctypes.c_int.from_address(lock).value)
@@ -131,7 +138,7 @@ def _address(fd, data, size, room):
 
 
 _DOES = (  # in the order of floor.c
-    _sleep, _sync, _sync_mapped, _doomed, _locked,
+    _sleep, _sync, _sync_mapped, _doomed, _changed, _locked,
     _socket, _connect, _send, _recv, _shut, _poll, _close, _option, _name, _peer, _address,
 )  # fmt: skip
 
@@ -153,10 +160,11 @@ def leave():
 
 
 def begin():
-    """Say which files are the node's data."""
+    """Say which files are the node's data, and whether faults wait for its log and for these."""
     if clock.has_floor and line.me["folder"]:
         data = os.fsencode(os.path.realpath(line.me["folder"] + "/data"))
         (ctypes.c_char * 4096).in_dll(clock.floor, "weaklink_data").value = data
+        (ctypes.c_int * 2).in_dll(clock.floor, "weaklink_tells")[:] = line.me["watched"]
 
 
 if clock.has_floor:
