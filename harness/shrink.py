@@ -14,10 +14,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, SECOND, Nanos, duration
+from weaklink.harness.clock import MS, SECOND, US, Nanos, duration
 from weaklink.harness.explore import VARIED, takes_any_nodes
 from weaklink.harness.fault_interval import LEADING
 from weaklink.harness.history import History
+from weaklink.harness.moment import OF_PROGRAMS, moments, verb_of
 from weaklink.harness.plan.model import NOTHING, Named, Plan, exact, package_names
 from weaklink.harness.plan.option import SCHEDULE
 
@@ -221,19 +222,21 @@ def explicit(plan: Plan, history: History) -> tuple[Named, ...]:
     open_: dict[str, tuple[Nanos, Nanos, dict[str, Any]]] = {}  # by package: asked, done, options
     asked: dict[str, Nanos] = {}
     words: dict[str, Any] = {}  # the target that was drawn
+    came: dict[str, Nanos | None] = {}  # the moment that it has waited for
     for op in history.ops:
         if op.process != "nemesis" or not isinstance(op.value, dict):
             continue
         name, state = str(op.value.get("package") or op.value.get("fault")), op.value.get("state")
         if state is None:
             asked[name], words[name] = op.time, op.value.get("targets")
+            came[name] = op.value.get("moment_at")
         elif state == "installed" and name in entries:
             begun = asked.get(name, op.time)
             if name in open_:  # whose end found nothing to undo
                 faults.append(_fault(entries[name], open_.pop(name), begun))
             word = words.get(name)
             targets = {"targets": word} if word in LEADING else _targets(entries[name], op.value)
-            open_[name] = begun, op.time, targets
+            open_[name] = begun, op.time, targets | _same_moment(entries[name], came.get(name))
         elif state == "healed" and name in open_:
             faults.append(_fault(entries[name], open_.pop(name), asked.get(name, op.time)))
     faults += [_fault(entries[name], lasted, history.end) for name, lasted in open_.items()]
@@ -245,8 +248,19 @@ def _fault(
 ) -> tuple[Nanos, Named]:
     asked, done, targets = lasted
     times = {"at": exact(asked), "for": exact(max(1, end - done))}
+    if "from" in targets:
+        del times["at"]
     kept = {k: v for k, v in entry.options.items() if k not in SCHEDULE | {"targets"}}
     return asked, Named(entry.name, {**kept, **targets, **times})
+
+
+def _same_moment(entry: Named, came: Nanos | None) -> dict[str, Any]:
+    """A fault that has waited for a program's log or file waits for it again, but only once. No
+    fixed time falls between two lines of a program."""
+    if came is None or not any(verb_of(one) in OF_PROGRAMS for one in moments(entry.options)):
+        return {}
+    kept = {name: entry.options[name] for name in ("when", "after") if name in entry.options}
+    return {**kept, "from": exact(max(0, came - US))}  # it may come a nanosecond sooner
 
 
 def _targets(entry: Named, report: dict[str, Any]) -> dict[str, Any]:

@@ -66,7 +66,7 @@ def test_a_mistake_is_found_and_kept_with_the_command_that_draws_it_again(
 
 def test_faults_of_services_name_their_service_and_wait_for_no_role_that_never_changes() -> None:
     base = [load_plan(PLANS / "mended" / "saq.yaml", ["driver=sim"])]
-    faults = [fault for seed in range(45) for fault in drawn(base, seed).nemesis]
+    faults = [fault for seed in range(60) for fault in drawn(base, seed).nemesis]
     awaited = [fault.options["when"] for fault in faults if "when" in fault.options]
     assert awaited
     assert not [moment for moment in awaited if isinstance(moment, str)]

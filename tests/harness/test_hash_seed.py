@@ -43,7 +43,8 @@ class Sets(System):
     def client(self, me, home, rng):
         return Script(ask, timeout=SECOND)
 """
-PLAN = {"system": "sets:Sets", "nodes": 1, "workload": "register", "time_limit": "2s", "seed": 3}
+LOAD = {"workload": {"name": "register", "keys": 1}, "time_limit": "2s", "rate": 50}
+PLAN = {"system": "sets:Sets", "nodes": 1, "seed": 3, **LOAD}
 WEAKLINK = str(Path(sys.executable).with_name("weaklink"))
 KEPT = "print(weaklink.run({plan!r}, results={results!r}).notes)"
 
