@@ -248,10 +248,8 @@ def _fault(
 ) -> tuple[Nanos, Named]:
     asked, done, targets = lasted
     times = {"at": exact(asked), "for": exact(max(1, end - done))}
-    if "from" in targets:
-        del times["at"]
     kept = {k: v for k, v in entry.options.items() if k not in SCHEDULE | {"targets"}}
-    return asked, Named(entry.name, {**kept, **targets, **times})
+    return asked, Named(entry.name, kept | targets | ({} if "from" in targets else times))
 
 
 def _same_moment(entry: Named, came: Nanos | None) -> dict[str, Any]:
@@ -259,7 +257,7 @@ def _same_moment(entry: Named, came: Nanos | None) -> dict[str, Any]:
     fixed time falls between two lines of a program."""
     if came is None or not any(verb_of(one) in OF_PROGRAMS for one in moments(entry.options)):
         return {}
-    kept = {name: entry.options[name] for name in ("when", "after") if name in entry.options}
+    kept = {name: it for name, it in entry.options.items() if name in ("when", "after", "for")}
     return {**kept, "from": exact(max(0, came - US))}  # it may come a nanosecond sooner
 
 
