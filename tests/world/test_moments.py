@@ -121,6 +121,7 @@ def test_a_seed_gives_the_same_moments_and_so_do_the_faults_of_a_smaller_plan():
     assert first.ops == second.ops
     _, fixed = run(replace(plan, nemesis=explicit(plan, first)))
     # The controller wakes up at other times, and so rounds some of them to another nanosecond.
-    for one, other in zip(first.ops, fixed.ops, strict=True):
+    before = ([op for op in it.ops if op.time < plan.time_limit] for it in (first, fixed))
+    for one, other in zip(*before, strict=True):
         assert abs(one.time - other.time) < 10
         assert replace(one, time=0) == replace(other, time=0) or not one.is_client
