@@ -28,7 +28,7 @@ EXIT_USAGE, EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD = 254, 255, 130, 141
 # Errors that are no bug of ours.
 OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # Commands that may simulate code of the user's own.
-SIMULATING = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay", "shell", "new"})
+SIMULATING = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay"})
 
 app = typer.Typer(
     name="weaklink",
