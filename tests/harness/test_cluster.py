@@ -24,7 +24,7 @@ from weaklink.harness.error import PlanError
 pytest.importorskip("distributed", reason="pip install distributed")
 import psutil  # which comes with it
 
-from weaklink.harness.commands import cluster
+from weaklink.harness.commands import cluster, crew
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.xdist_group("cluster")]
 
@@ -45,6 +45,9 @@ class Own(Toy):
 def noted(piece):
     text = (piece.folder / "plan.yaml").read_text()
     (piece.folder / "shrunk.yaml").write_text(f"{text}, smaller")
+
+def hashed(word):
+    return hash(word)
 
 def handled(word):
     if word == "dies":
@@ -184,6 +187,11 @@ def test_what_a_killed_client_asked_for_ends(dask: Cluster) -> None:
         client.kill()
     while worker.children():
         time.sleep(0.01)
+
+
+def test_sets_have_the_same_order_there_as_in_a_worker_here(dask: Cluster, own: Any) -> None:
+    here = list(crew.carry_out(own.hashed, ["n1"], 1))
+    assert list(cluster.carry_out(dask.address, own.hashed, ["n1"], 0)) == here
 
 
 def test_a_mistake_is_raised_as_it_was(dask: Cluster, own: Any) -> None:
