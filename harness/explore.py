@@ -17,14 +17,17 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness import build, edges
-from weaklink.harness.clock import MS, SECOND, US
+from weaklink.harness.clock import MS, SECOND, US, duration
 from weaklink.harness.compatibility import fault_kind
 from weaklink.harness.contracts.database import foreign
-from weaklink.harness.contracts.nemesis import REPLACE
+from weaklink.harness.contracts.nemesis import REPLACE, THAT_NODE
 from weaklink.harness.contracts.system import System, everyone, is_own
 from weaklink.harness.edges import between
+from weaklink.harness.fault_interval import LEADING
+from weaklink.harness.moment import moments_of
 from weaklink.harness.plan.model import NOTHING, SERVICES, Named, Plan, Witnesses, exact
 from weaklink.harness.plan.option import SCHEDULE
+from weaklink.harness.sim.options import Options
 
 # What these do to a promise depends on the system's options, so only plans that have them do.
 BOUND = frozenset({"clock", "disk"})
@@ -38,7 +41,7 @@ STEADY = {"reseed": "25ms"}  # so that a failure is still there when `shrink` le
 TRIES = 20  # for the faults: some systems cannot have every one
 # How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
 CORES, PROGRAMS, LIVE = (20, 3000), (300, 8000), (1000, 8000)
-CUTS = ("one-way", "bridge", "majorities-ring")
+CUTS = ("one-way", "one-way", "bridge", "majorities-ring")
 
 
 def promising(plans: Sequence[Plan]) -> list[Plan]:
@@ -81,6 +84,9 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     if is_live:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     has_cores = not build.has_processes(plan, build.system_of(plan))
+    own: Sequence[Named] = base.nemesis
+    if has_cores and not stays and not is_own(plan.system.name) and rng.random() < 0.3:
+        plan, own = _crossed(plan, plans, rng)
     for share, change, needs_cores in () if stays else CHANGES:
         if (has_cores or not needs_cores) and rng.random() < share:
             plan = _if_valid(change(plan, plans, rng), plan)
@@ -88,9 +94,11 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
         plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
     if has_cores:
         plan = replace(plan, options={**STEADY, **plan.options})
-    share = 1 if stays else rng.choice((0, 0, 0.5, 1))  # of the plan's own faults
+    share = (
+        1 if stays or own is not base.nemesis else rng.choice((0, 0, 0.5, 1))
+    )  # of the plan's own faults
     is_alike = plan.system == base.system and plan.nodes >= base.nodes and plan.tune == base.tune
-    for fault in base.nemesis:
+    for fault in own:
         if rng.random() < share and (is_alike or not _is_bound(fault)):
             plan = _with_fault(plan, fault)
     faults = _Faults(plan, plans if has_cores else [base], rng)
@@ -104,6 +112,17 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
         if len(plan.nemesis) < number:
             plan = _with_fault(plan, faults.any())
     return plan
+
+
+def _crossed(plan: Plan, plans: Sequence[Plan], rng: Random) -> tuple[Plan, Sequence[Named]]:
+    """The plan on the cluster of another, and that one's faults. Every kind of fault is as likely
+    to be among them, however few plans have it."""
+    kinds = sorted({fault.name for one in plans for fault in one.nemesis if not _is_bound(fault)})
+    kind = rng.choice(kinds or [""])
+    other = rng.choice([one for one in plans if kind in (f.name for f in one.nemesis)] or [plan])
+    options = {**other.system.options, **plan.system.options}
+    crossed = replace(plan, nodes=other.nodes, system=Named(plan.system.name, options))
+    return _if_valid(crossed, plan), [fault for fault in other.nemesis if not _is_bound(fault)]
 
 
 def _if_valid(plan: Plan, otherwise: Plan) -> Plan:
@@ -185,6 +204,12 @@ def _clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     return replace(plan, concurrency=round(plan.concurrency * times), rate=round(plan.rate * times))
 
 
+def _burst(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    if plan.burst or not build.system_of(plan).roles:
+        return plan
+    return replace(plan, burst=rng.choice((10, 30)))
+
+
 def _crowd(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """So many clients, at the same rate, that some go on while others wait for an answer."""
     if not plan.rate:
@@ -212,7 +237,7 @@ def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _keys(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    return _with_option(plan, "keys", rng.choice((1, 2, 3, 6)))
+    return _with_option(plan, "keys", rng.choice((1, 1, 2, 6, 20)))
 
 
 def _reads(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -235,10 +260,9 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
         **({} if is_own(plan.system.name) else clocks),
         "latency": exact(round(between(rng, 0.05, slowest) * 1000) * US),
         "fsync": exact(round(between(rng, 0.05, slowest) * 1000) * US),
-        "check_every": 20,
     }
     chosen = {name: value for name, value in drawn.items() if rng.random() < 0.5}
-    return replace(plan, options={**plan.options, **chosen})
+    return replace(plan, options={**plan.options, **chosen, "check_every": 20})
 
 
 def _with_option(plan: Plan, name: str, value: Any) -> Plan:
@@ -258,7 +282,8 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
     (0.6, _machines, True),
     (0.5, _clients, False),
     (0.5, _crowd, True),
-    (0.4, _keys, False),
+    (0.5, _burst, False),
+    (0.5, _keys, False),
     (0.3, _reads, False),
     (0.3, _spread, True),
     (0.6, _witnesses, False),
@@ -333,8 +358,9 @@ class _Faults:
             return Named(name, {"links": [rng.sample(services, 2)]} | self._schedule())
         if name == "partition":
             if targets == "all" or rng.random() < (0.2 if is_near else 0.6):
-                cuts = [*CUTS, *(_apart(built, rng) for _ in range(6))]
-                options["targets"] = rng.sample(cuts, rng.choice((1, 3, 6)))
+                several = [_apart(built, rng) for _ in range(5)]  # another one each time
+                with_role = [[[role, "one"]] for role in sorted(built.roles & {*LEADING})]
+                options["targets"] = rng.choice((*CUTS, *with_role, several[0], several, several))
             options["clients"] = rng.random() < 0.2
         if name in ("restart", "replace"):
             options["each"] = _ms(between(rng, 10, 2000))
@@ -361,8 +387,7 @@ class _Faults:
     def _schedule(self) -> dict[str, Any]:
         """By chance, by the clock, or at a moment of the system's own."""
         rng, built, lasts = self._rng, self._built, self._span(*self._lasts)
-        words = sorted({*_changing(built), *getattr(built, "states", ())})
-        way = rng.choice(("interval", "interval", "at", "at", "when" if words else "at"))
+        way = rng.choice(("interval", "at", "when"))
         if way == "at" and self._last and rng.random() < 0.6:
             begins, ends, every = self._last
             at = rng.choice((begins, ends)) + between(rng, 1, max(2, ends - begins))
@@ -374,8 +399,14 @@ class _Faults:
             at = rng.uniform(300, 2000)
             self._last = at, at + lasts, lasts + rests
             return {"at": _ms(at), "for": _ms(lasts), "every": _ms(lasts + rests)}
-        after = rng.choice((0, 0, between(rng, 1, 300)))
-        return {"when": rng.choice(words), "after": _ms(after), "for": _ms(lasts)}
+        sync = duration(self._plan.options.get("fsync", Options().fsync))  # between two writes
+        after = rng.choice(
+            (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)
+        )
+        there = {"targets": THAT_NODE} if rng.random() < 0.7 else {}
+        gaps = {"interval": _ms(lasts * between(rng, 0.3, 3))} if rng.random() < 0.5 else {}
+        when = {"when": rng.choice(moments_of(built)), "after": exact(after)}
+        return {**when, "for": _ms(lasts), **there, **gaps}
 
     def _span(self, low: float, high: float) -> float:
         """A time from `low` to about `high` ms, often next to one of the system's own."""
@@ -385,7 +416,7 @@ class _Faults:
 def _apart(built: System, rng: Random) -> str | dict[str, list[str]]:
     """Some nodes that do not hear some others, and mostly are not heard by them. Often these are
     all the nodes; otherwise the rest hear both sides."""
-    nodes = [*built.nodes, *built.managers]
+    nodes = [*built.nodes, *rng.choice(((), built.managers))]
     if len(nodes) < 2:
         return "one-way"
     rng.shuffle(nodes)
@@ -393,15 +424,6 @@ def _apart(built: System, rng: Random) -> str | dict[str, list[str]]:
     end = rng.choice((len(nodes), rng.randrange(middle, len(nodes)) + 1))
     these, those = nodes[:middle], nodes[middle:end]
     return dict.fromkeys(these, those) | (dict.fromkeys(those, these) if rng.random() < 0.7 else {})
-
-
-def _changing(built: System) -> set[str]:
-    """The roles that nodes may come to have. The only node of a service always has the same."""
-    database, services = foreign(built), getattr(built, "services", {})
-    if database is None or not services:
-        return {*built.roles}
-    several = [nodes[0] for nodes in services.values() if len(nodes) > 1]
-    return {role for node in several for role in database.part(node).roles}
 
 
 def _ms(time: float) -> str:

@@ -57,6 +57,7 @@ from weaklink.harness.generator.threads import (
     sequential,
 )
 from weaklink.harness.generator.timing import (
+    bursts,
     cycle_times,
     delay,
     sleep,
@@ -96,6 +97,7 @@ __all__ = [
     "Step",
     "Stream",
     "any",
+    "bursts",
     "check_op",
     "clients",
     "concat",

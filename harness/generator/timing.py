@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from random import Random
+from typing import cast
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.clock import Nanos
 from weaklink.harness.generator.contract import (
@@ -22,6 +24,8 @@ from weaklink.harness.generator.contract import (
     lift,
 )
 from weaklink.harness.op import NODE_LINES, Op
+
+QUICKER = 10  # times as fast as usual, in a burst
 
 
 class TimeLimit(Around, frozen=True):
@@ -122,6 +126,42 @@ def _always(value: Nanos) -> Iterator[Nanos]:
         yield value
 
 
+class Bursting(Struct, frozen=True):
+    """Paced ops, of which the next `left` come QUICKER times as fast."""
+
+    paced: Paced
+    size: int
+    left: int = 0
+
+    hears = True
+
+    def op(self, ctx: Context) -> Step:
+        step = self.paced.op(ctx)
+        if step is None:
+            return None
+        what, paced = cast(tuple[Op | Pending, Paced], step)
+        if type(what) is Pending or not self.left:
+            return what, self if paced is self.paced else Bursting(paced, self.size, self.left)
+        return what, Bursting(_sooner(paced, ctx.time), self.size, self.left - 1)
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        paced = cast(Paced, self.paced.update(ctx, event)) if self.paced.hears else self.paced
+        if event.f == "role":
+            return Bursting(_sooner(paced, ctx.time), self.size, self.size)
+        return self if paced is self.paced else Bursting(paced, self.size, self.left)
+
+
+def _sooner(paced: Paced, now: Nanos) -> Paced:
+    return replace(paced, due=now + max(0, paced.due - now) // QUICKER)
+
+
+def bursts(size: int, paced: Generator) -> Generator:
+    """The ops of a `stagger`. Whenever a node says that it has another role, the next `size` of
+    them come QUICKER times as fast: what is wrong then is often wrong for a few ms only."""
+    assert isinstance(paced, Paced)
+    return Bursting(paced, size)
+
+
 class Sleep(Deaf, frozen=True):
     """Emits nothing for a time."""
 
@@ -157,23 +197,24 @@ class When(Struct, frozen=True):
     """Emits nothing before a line of a node that fits."""
 
     fits: Callable[[Op], bool]
+    then: Callable[[Op], Source]
     is_asked: bool = False
-    is_over: bool = False
 
     hears = True
 
     def op(self, ctx: Context) -> Step:
-        return None if self.is_over else (PENDING, When(self.fits, True))
+        return PENDING, When(self.fits, self.then, True)
 
     def update(self, ctx: Context, event: Op) -> Generator:
         fits = self.is_asked and event.f in NODE_LINES and self.fits(event)
-        return When(self.fits, True, True) if fits else self
+        return lift(self.then(event)) if fits else self
 
 
-def when(fits: Callable[[Op], bool]) -> Generator:
+def when(fits: Callable[[Op], bool], then: Callable[[Op], Source] = lambda line: None) -> Generator:
     """No op before a node says something of itself (a line of f "role" or "state") that `fits`;
-    then it ends. What was said before it was first asked does not count."""
-    return When(fits)
+    `then` the ops of what is made of that line. What was said before it was first asked does not
+    count."""
+    return When(fits, then)
 
 
 class CycleTimes(Among, frozen=True):

@@ -91,6 +91,7 @@ class Plan(Struct, frozen=True):
     time_limit: Nanos = 20 * SECOND
     concurrency: int = 10
     rate: float = 0.0  # operations a second over all threads; 0: as fast as they can
+    burst: int = 0  # operations that come ten times as fast when a role has changed
     witnesses: Witnesses = Witnesses()
     test_count: int = 1
     nodes: int = 3
@@ -150,7 +151,7 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     document["nemesis"] = [{"fault": fault.name, **fault.options} for fault in plan.nemesis]
     document["require"] = asdict(plan.require)
     document["witnesses"] = asdict(plan.witnesses)
-    for key in ("witnesses", "tune"):
+    for key in ("burst", "witnesses", "tune"):
         if not getattr(plan, key):
             del document[key]
     document["logs"] = to_builtins(plan.logs)

@@ -607,6 +607,7 @@ READERS: dict[str, Reader] = {
     "time_limit": _duration(1),
     "concurrency": _concurrency,
     "rate": _rate,
+    "burst": _whole(0),
     "test_count": _whole(1, MOST_RUNS),
     "nodes": _whole(1, MOST_NODES),
     "hosts": _hosts,
