@@ -65,18 +65,21 @@ def times(settings: Settings, rng: Random) -> dict[str, Value]:
 
 
 def other_times(settings: Settings, rng: Random) -> dict[str, Value]:
-    """Times in quite other ratios, for a system that refuses those with which it is not safe. They
-    get shorter, so that it recovers in time. One that was far below another stays below it. Clients
-    may also wait much longer, so that they get the answers that come after a fault.
+    """Times in quite other ratios, for a system that refuses those with which it is not safe.
 
-    >>> other_times({"ping": "100ms", "lease": "600ms", "timeout": "1s"}, Random(1))
-    {'ping': '78ms', 'timeout': '1526ms'}
+    Either some get shorter, or most move close to one of them, so that margins are as small as the
+    system allows. None grows beyond a second, so the system recovers in time, and one that was far
+    below another stays below it. Clients may wait much longer, to get the answers after a fault.
     """
     own = _times(settings)
-    new = {
-        name: time * (between(rng, 0.2, 1) if rng.random() < 0.6 else 1)
-        for name, time in own.items()
-    }
+    short = [time for time in own.values() if time <= SECOND]
+    middle, pull = rng.choice(short) if short and rng.random() < 0.5 else 0, rng.uniform(0.5, 1)
+    new: dict[str, float] = {**own}
+    for name in (name for name in own if rng.random() < 0.65):
+        by = (
+            (middle / own[name]) ** pull * rng.uniform(0.9, 1.1) if middle else between(rng, 0.2, 1)
+        )
+        new[name] *= max(0.2, by)
     for name in sorted(own, key=own.__getitem__, reverse=True):
         new[name] = min(
             [new[name], *(0.7 * new[long] for long in own if own[long] >= 4 * own[name])]

@@ -34,6 +34,10 @@ BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
 OFTEN = ("partition", "partition", "kill", "member")  # drawn more often than others
 MOVED = frozenset({*KINDS, "member", "move"})  # a plan's own faults that may get another schedule
+# A run STAYS what its plan was made for, or is CROSSED with the cluster and faults of another, or has
+# one node ISOLATED while all else is well, or has faults of all kinds MIXED.
+STAYS, CROSSED, ISOLATED, MIXED = "stays", "crossed", "isolated", "mixed"
+WAYS = (CROSSED, CROSSED, ISOLATED, ISOLATED, ISOLATED, MIXED, MIXED, MIXED)
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
 ROUNDS = 4  # over all plans, after which what is drawn begins anew
 SEARCHED = 0.3  # of the runs of simulated programs: those in which threads and messages are held
@@ -84,33 +88,39 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     if is_live:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     has_cores = not build.has_processes(plan, build.system_of(plan))
+    way = STAYS if stays else rng.choice(WAYS)
     own: Sequence[Named] = base.nemesis
-    if has_cores and not stays and not is_own(plan.system.name) and rng.random() < 0.3:
+    if way == CROSSED and has_cores and not is_own(plan.system.name):
         plan, own = _crossed(plan, plans, rng)
     for share, change, needs_cores in () if stays else CHANGES:
-        if (has_cores or not needs_cores) and rng.random() < share:
+        is_needed = way == ISOLATED and change in (_witnesses, _crowd, _burst)
+        if (has_cores or not needs_cores) and (is_needed or rng.random() < share):
             plan = _if_valid(change(plan, plans, rng), plan)
     if not (has_cores or is_live) and rng.random() < SEARCHED:
         plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
     if has_cores:
         plan = replace(plan, options={**STEADY, **plan.options})
-    share = (
-        1 if stays or own is not base.nemesis else rng.choice((0, 0, 0.5, 1))
-    )  # of the plan's own faults
+    share = {ISOLATED: 0, MIXED: rng.choice((0, 0.5))}.get(way, 1)  # of its own faults
     is_alike = plan.system == base.system and plan.nodes >= base.nodes and plan.tune == base.tune
     for fault in own:
         if rng.random() < share and (is_alike or not _is_bound(fault)):
             plan = _with_fault(plan, fault)
-    faults = _Faults(plan, plans if has_cores else [base], rng)
-    if has_cores and rng.random() < 0.3:
-        plan = _with_fault(plan, faults.copies())
-    if has_cores and not stays and rng.random() < 0.5:
-        plan = _with_fault(plan, faults.slowness())
-    more = rng.choice((0, 1, 2) if stays and plan.nemesis else (1, 2, 2, 3, 3, 4))
-    number = len(plan.nemesis) + more
+    return _with_more(plan, way, _Faults(plan, plans if has_cores else [base], rng), rng)
+
+
+def _with_more(plan: Plan, way: str, faults: _Faults, rng: Random) -> Plan:
+    """The plan with the faults that are drawn for it."""
+    if way == ISOLATED:
+        for fault in (faults.isolation(), faults.ambush())[: rng.choice((1, 2))]:
+            plan = _with_fault(plan, fault)
+    counts = {STAYS: (0, 1, 2), CROSSED: (0, 1, 2), ISOLATED: (0,), MIXED: (1, 2, 2, 3, 4)}[way]
+    number = max(1, len(plan.nemesis) + rng.choice(counts))
     for _ in range(TRIES):
         if len(plan.nemesis) < number:
             plan = _with_fault(plan, faults.any())
+    if not build.has_processes(plan, build.system_of(plan)):
+        for share, beside in ((0.25, faults.copies), (0.4 * (way != STAYS), faults.slowness)):
+            plan = _with_fault(plan, beside()) if rng.random() < share else plan
     return plan
 
 
@@ -255,13 +265,16 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     drift = floor(1000 * allowed / (2 + allowed)) / 1000
     clocks = {"drift": drift, "skew": _ms(between(rng, 100, 10_000))}
     times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
-    slowest = max(0.1, min([10, *(time / MS / 4 for time in times)]))  # with which all still works
+    shortest = min([SECOND, *times]) / US  # in which a disk is to get through all clients' requests
+    slowest = {"latency": shortest / 4, "fsync": shortest / plan.concurrency}
     drawn = {
         **({} if is_own(plan.system.name) else clocks),
-        "latency": exact(round(between(rng, 0.05, slowest) * 1000) * US),
-        "fsync": exact(round(between(rng, 0.05, slowest) * 1000) * US),
+        **{
+            name: exact(round(between(rng, 50, min(most, 10_000))) * US)
+            for name, most in slowest.items()
+        },
     }
-    chosen = {name: value for name, value in drawn.items() if rng.random() < 0.5}
+    chosen = {name: it for name, it in drawn.items() if name == "skew" or rng.random() < 0.5}
     return replace(plan, options={**plan.options, **chosen, "check_every": 20})
 
 
@@ -279,7 +292,6 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
     (0.8, _options, True),
     (0.5, _thresholds, False),
     (0.8, _times, False),
-    (0.6, _machines, True),
     (0.5, _clients, False),
     (0.5, _crowd, True),
     (0.5, _burst, False),
@@ -287,6 +299,7 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
     (0.3, _reads, False),
     (0.3, _spread, True),
     (0.6, _witnesses, False),
+    (0.9, _machines, True),
 )
 
 
@@ -329,6 +342,26 @@ class _Faults:
             return fault
         rest = {name: it for name, it in fault.options.items() if name not in SCHEDULE}
         return Named(kind, rest | self._schedule())
+
+    def isolation(self) -> Named:
+        """One node after another is out of reach, for so long that the others go on without it.
+        Clients still reach it."""
+        rng, built = self._rng, self._built
+        leading = sorted(built.roles & {*LEADING})
+        kind = "pause" if "pause" in self._kinds and rng.random() < 0.15 else "partition"
+        one = self._focus if len(getattr(built, "services", ())) > 1 else "one"
+        targets = rng.choice([one, *leading, *leading, *(["one-way"] * (kind == "partition"))])
+        low, high = self._lasts
+        failover = max([low, *(time / MS for time in self._times if time / MS <= high / 3)])
+        lasts, rests = (max(failover, high / 10) * rng.uniform(*by) for by in ((1.2, 3), (0.5, 2)))
+        times = {"at": _ms(rests + low), "for": _ms(lasts), "every": _ms(lasts + rests)}
+        return Named(kind, {"targets": targets, **times})
+
+    def ambush(self) -> Named:
+        """A node is killed for a short while, at a moment of its own or of another's."""
+        kind = "kill" if "kill" in self._kinds else "partition"
+        lasts = between(self._rng, self._lasts[0], 10 * self._lasts[0])
+        return Named(kind, {"targets": self._focus, **self._at_a_moment(lasts)})
 
     def copies(self) -> Named:
         """Some of all messages come again, perhaps when much has changed. This hinders nobody, so
@@ -386,7 +419,7 @@ class _Faults:
 
     def _schedule(self) -> dict[str, Any]:
         """By chance, by the clock, or at a moment of the system's own."""
-        rng, built, lasts = self._rng, self._built, self._span(*self._lasts)
+        rng, lasts = self._rng, self._span(*self._lasts)
         way = rng.choice(("interval", "at", "when"))
         if way == "at" and self._last and rng.random() < 0.6:
             begins, ends, every = self._last
@@ -399,6 +432,10 @@ class _Faults:
             at = rng.uniform(300, 2000)
             self._last = at, at + lasts, lasts + rests
             return {"at": _ms(at), "for": _ms(lasts), "every": _ms(lasts + rests)}
+        return self._at_a_moment(lasts)
+
+    def _at_a_moment(self, lasts: float) -> dict[str, Any]:
+        rng, built = self._rng, self._built
         sync = duration(self._plan.options.get("fsync", Options().fsync))  # between two writes
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)
