@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from inspect import Parameter, signature
+from itertools import chain, count
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
@@ -15,6 +16,7 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from weaklink.harness import compatibility
+from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.compatibility import fault_kind, says_what_it_holds
 from weaklink.harness.contracts.checker import Checker, Online
 from weaklink.harness.contracts.database import foreign
@@ -523,12 +525,10 @@ def _generator(
     before the faults, so that there is something to judge."""
     from weaklink.checker.run.availability import PATIENCE
     from weaklink.harness import generator as gen
-    from weaklink.harness.clock import SECOND
 
-    ops = load.generator
-    if rate := plan.rate or load.rate:
-        ops = gen.stagger(round(SECOND / rate), ops, stream(plan.seed, "stagger"))
-    final = [] if load.final is None else [gen.sleep(plan.recovery), gen.clients(load.final)]
+    patience = max(plan.recovery, PATIENCE) + 2 * PATIENCE  # so long only who is not served
+    ops, reads = _asked(plan, load, patience)
+    final = [] if reads is None else [gen.sleep(plan.recovery), gen.clients(reads)]
 
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
@@ -537,13 +537,31 @@ def _generator(
         limited = gen.time_limit(plan.time_limit, faults.generator)
         whole = gen.concat(limited, gen.until(plan.time_limit))  # also where the faults end before
         acts = gen.concat(stoppable(whole), faults.final_generator)
-        patience = max(plan.recovery, PATIENCE) + 2 * PATIENCE  # so long only who is not served
         main = [gen.until_served(stoppable(ops), acts, patience)]
     else:
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
         limited = stoppable(gen.time_limit(plan.time_limit, both))
         main = [limited, gen.nemesis(faults.final_generator)]
     return gen.phases(*main, *map(stoppable, final))
+
+
+def _asked(plan: Plan, load: Workload, patience: Nanos) -> tuple[Any, Any]:
+    """What clients ask, and their final reads. Where a plan spells out its operations, the final
+    reads end with the first that is answered, or after `patience`."""
+    from weaklink.harness import generator as gen
+
+    rate = plan.rate or load.rate
+    gap = round(SECOND / rate) if rate else 0
+    if plan.ops is None:
+        rng = stream(plan.seed, "stagger")
+        return gen.stagger(gap, load.generator, rng) if rate else load.generator, load.final
+    if not (load.listable and all(op.f for op in plan.ops)):
+        after = count(plan.time_limit, gap)  # for clients that go on until they are served again
+        return gen.at_times(chain((op.at for op in plan.ops), after), load.generator), load.final
+    ops = gen.timetable((op.client or 0, op.invocation) for op in plan.ops)
+    if load.final is None:
+        return ops, None
+    return ops, gen.time_limit(patience, gen.until_ok(gen.delay(SECOND, gen.cycle(load.final))))
 
 
 def _checkers(

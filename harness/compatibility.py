@@ -91,6 +91,25 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
     if plan.stop_on and not any(hasattr(judge, "online") for judge in load.checkers.values()):
         what = f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
         yield "stop_on", what
+    yield from _of_ops(plan, load, system)
+
+
+def _of_ops(plan: Plan, load: Workload, system: System | None) -> Mistakes:
+    """Mistakes in the operations that a plan spells out."""
+    ops, fs = [op for op in plan.ops or () if op.f], load.asks or load.needs
+    if ops and not load.listable:
+        what = f"the workload {plan.workload.name!r} makes its operations itself"
+        yield "ops", f"{what}: give only their times, such as {{at: 1s}}"
+        return
+    if ops and len(ops) < len(plan.ops or ()):
+        yield "ops", "some entries have an `f`, and some have none"
+    for f in sorted({op.f for op in ops} - fs):
+        yield "ops", f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
+    if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
+        yield "ops", f"client {last} takes a concurrency of {last + 1}: they count from 0"
+    known = everyone(system) if system else ()
+    for node in sorted({op.node for op in ops} - {"", *known}) if known else ():
+        yield "ops", f"there is no node {node!r}: {nearest(node, known)}"
 
 
 def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:

@@ -85,10 +85,11 @@ def run_plan(
     known: Collection[str] = (),
     command: str = "",
     on_folder: Callable[[Path], None] = lambda folder: None,
+    on_checked: Callable[[History, Mapping[str, Result]], None] = lambda history, results: None,
     lie: Lie | None = None,
 ) -> RunResult:
     """Run a plan once and judge it. `on_status` is called now and then with all ops so far,
-    `on_folder` once the run has a folder.
+    `on_folder` once the run has a folder, `on_checked` with its history and all that checkers said.
 
     `keep="all"` writes a folder and draws; "history" draws only a run that does not come out as
     expected; "failures" (campaigns) keeps no other, "wrong" not even those of which nobody knows.
@@ -158,6 +159,7 @@ def run_plan(
         if name not in checked and verdict != VALID and is_whole:
             why = said.NOTHING.get(name, f"no such check is made by the {plan.driver} driver")
             checked[name] = Result(UNKNOWN, why)
+    on_checked(history, checked)
     judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
     code = worst_within([j.exit for j in judged.values()])
     passes = passing(keep)

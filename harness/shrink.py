@@ -1,54 +1,189 @@
 """A plan whose run shows something, made smaller as long as it still shows it.
 
-The idea is delta debugging (Zeller and Hildebrandt 2002, algorithm ddmin), one thing after another,
-first what saves the most time of what comes after. Whether a smaller plan still shows it, a run
-says, perhaps with another seed: clients meet other moments once a fault is gone.
+The idea is delta debugging (Zeller and Hildebrandt 2002): leave something out, and run it again.
+But what is left out may change the timing of all that follows, so one miss proves little. Hence the
+ways to be smaller take turns, the one with the fewest misses first, and each is tried many times.
+
+1. Faults get their times and targets, and the run ends with its failure. This changes nothing that
+   came before it.
+2. The beginning goes, which makes all further runs cheaper.
+3. The plan lists its operations (`ops`), so that they stay as they are while faults go.
+4. Operations go, too. They are the last, since busy clients meet most moments.
 """
 
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import accumulate
+from math import inf, prod
+from operator import mul
+from random import Random
 from typing import Any
 
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.harness import build
 from weaklink.harness.clock import MS, SECOND, Nanos, duration
-from weaklink.harness.explore import VARIED, takes_any_nodes
+from weaklink.harness.contracts.checker import Result
+from weaklink.harness.explore import STEADY, VARIED, takes_any_nodes
 from weaklink.harness.fault_interval import LEADING
 from weaklink.harness.history import History
-from weaklink.harness.plan.model import NOTHING, Named, Plan, exact, package_names
+from weaklink.harness.op import INFO, Op
+from weaklink.harness.plan.model import NOTHING, Listed, Named, Plan, exact, package_names
 from weaklink.harness.plan.option import SCHEDULE
-
-Shows = Callable[[Plan], Plan | None]  # the plan with the seed that shows it, None where none does
 
 SHORTEST = SECOND // 2
 CHOICES = 60  # that a plan may list, and still be read
+MOST_OPS = 3_000  # that a plan lists
+READS = ("read", "exists", "getData", "getChildren")
+JOINABLE, JOINED = ("partition", "packet", "pause", "kill"), 3 * SECOND
 QUIET = SECOND  # before the first fault, for a cluster to come up
+SLACK = SECOND // 2  # after a failure: in the next run it may come later
+FOR_TIME, FOR_FAULTS = 0.15, 0.4  # shares of the time by which steps 2 and 3 are over
 
 
-def shrunk(
-    plan: Plan, history: History, at_once: Shows, shows: Shows, is_time: Callable[[], bool]
-) -> Plan:
-    """The smallest plan that was found while `is_time`, for a run and its history. Its faults have
-    their times and targets, where the smaller plans still show it then. `at_once` tries a plan with
-    no seed but its own: enough for what leaves most of a history as it was."""
-    plan = replace(plan, description="", test_count=1, stop_on="", require=NOTHING)
-    best = shows(replace(plan, nemesis=explicit(plan, history))) or plan
-    for smaller in (_shorter, _fewer_faults):
-        best = _least(best, smaller, at_once, is_time)
-    while is_time():
-        before = best
-        for smaller in WAYS:
-            best = _least(best, smaller, shows, is_time)
-        if best == before:
-            break
-    return best
+class Failed(Struct, frozen=True):
+    """A run that shows the failure, and how many `faults` took hold in it. Where that is known, the
+    failure was complete at the time `until`, and the `core` are the operations that prove it, by
+    their places among the history's calls."""
+
+    plan: Plan
+    history: History
+    faults: int
+    until: Nanos | None = None
+    core: frozenset[int] = frozenset()
+
+    @property
+    def ops(self) -> int:
+        """All operations of clients, final reads included."""
+        return len(self.history.calls)
+
+    @property
+    def size(self) -> int:
+        """What is to become less. Half of the operations are worth as much as half of the faults,
+        until there are so few that one more hardly matters."""
+        return (self.faults + 1) * (self.ops + 20)
+
+
+Shows = Callable[[Plan], Failed | None]  # runs a plan; None where the failure is not in that run
+Way = Callable[[Failed, int, Random], Plan | None]  # a smaller plan, after so many misses
+
+
+def failed(plan: Plan, history: History, result: Result | None, stopped: Nanos | None) -> Failed:
+    """A run with the `result` of the check that failed, or the time when a broken invariant
+    `stopped` it."""
+    faults = len(explicit(plan, history))
+    if result is None or not result.anomalies:
+        said = result.quotes[0].time if result and result.quotes else stopped
+        return Failed(plan, history, faults, said)
+    anomaly = result.anomalies[0]
+    named = {anomaly.at, *anomaly.core, *(op for fold in anomaly.folded for op in fold.ops)}
+    core = {i: call for i, call in enumerate(history.calls) if call.invoke.index in named}
+    lines = [op for op in history.ops if op.index in anomaly.seen]
+    for call in core.values():
+        is_answered = call.completion and call.completion.type != INFO
+        lines.append(call.completion if call.completion and is_answered else call.invoke)
+    until = max((op.time for op in lines), default=None)
+    return Failed(plan, history, faults, until, frozenset(core))
+
+
+def shrunk(first: Failed, shows: Shows, spent: Callable[[], float]) -> Failed:
+    """The smallest run that was found before all of the time was `spent` (a share): with no more
+    faults than the `first`, and no more operations. The first itself, where none was found."""
+    plan = replace(first.plan, description="", test_count=1, stop_on="", require=NOTHING)
+    search = _Search(replace(first, plan=plan), shows, spent)
+    start = search.best
+    timed = replace(plan, nemesis=explicit(plan, first.history))
+    search.first_of(_ended(replace(start, plan=timed), SLACK), timed)
+    if search.best.plan.ops is None:
+        search.go((_later, _shorter, _steadier), FOR_TIME, _is_short)
+    search.list_ops()
+    faults = (_Fewer("nemesis", _odds_of_faults), _joined)
+    search.go(faults, FOR_FAULTS, lambda run: run.faults <= 1)
+    ways = (_Fewer("ops", _odds_of_ops), *faults, _shorter, _later, _slower, _steadier, _plainer)
+    if search.best.ops > MOST_OPS:
+        search.go(ways, 1, lambda run: run.ops <= MOST_OPS)
+        search.list_ops()
+    before = None
+    while spent() < 1 and search.best is not before:  # what missed before may do now
+        before = search.best
+        search.go(ways, 1, lambda run: False)
+        search.list_ops()
+    return first if search.best is start else search.best
+
+
+class _Search:
+    """Tries plans, and keeps the `best` run."""
+
+    def __init__(self, first: Failed, shows: Shows, spent: Callable[[], float]) -> None:
+        self.best = self._first = first
+        self._shows, self._spent = shows, spent
+        self._rng = Random(first.plan.seed)
+        self._tried: set[int] = set()
+
+    def first_of(self, *plans: Plan | None) -> bool:
+        """Try these until one is no larger than the best; whether one was."""
+        for plan in filter(None, plans):
+            self._tried.add(hash(repr(plan)))
+            run, first = self._shows(plan), self._first
+            if run and run.faults <= first.faults and run.ops <= first.ops:
+                if run.size <= self.best.size:
+                    self.best = run
+                    return True
+            if self._spent() >= 1:
+                break
+        return False
+
+    def list_ops(self) -> None:
+        """Go on with a plan that lists the operations of the best run, if it shows the same."""
+        if self.best.plan.ops is None and self._spent() < 1 and (listed := _listed(self.best)):
+            self.first_of(_ended(replace(self.best, plan=listed), 0), listed)
+
+    def go(self, ways: Sequence[Way], until: float, is_done: Callable[[Failed], bool]) -> None:
+        """Let the ways take turns until that share of the time is spent, or until each has missed
+        many times in a row: the more, the larger the run still is."""
+        misses = dict.fromkeys(ways, 0)
+        while self._spent() < until and not is_done(self.best):
+            way = min(ways, key=misses.__getitem__)
+            if misses[way] >= min(200, self.best.size // 2):
+                return
+            plan = way(self.best, misses[way], self._rng)
+            if plan and hash(repr(plan)) in self._tried:
+                plan = _by_other_chance(plan, self._rng)
+            misses[way] = 0 if self.first_of(plan) else misses[way] + 1
+
+
+def _is_short(run: Failed) -> bool:
+    return run.plan.time_limit <= 2 * SECOND and _steady(run.plan) == run.plan
+
+
+def _by_other_chance(plan: Plan, rng: Random) -> Plan:
+    """The plan with another seed; or a little later, so that the same node leads at first, and the
+    same clocks are off."""
+    plan = _steady(_with_more_copies(plan) if rng.random() < 0.5 else plan)
+    if rng.random() < 0.3 or not (plan.ops or any("at" in it.options for it in plan.nemesis)):
+        return replace(plan, seed=plan.seed + rng.randrange(1, 1000))
+    by = rng.randrange(1, 100) * MS
+    return replace(_shifted(plan, by), time_limit=plan.time_limit + by)
+
+
+def _with_more_copies(plan: Plan) -> Plan:
+    """Where some messages come twice, now all do: so also the one that matters."""
+    faults = (
+        Named(it.name, {**it.options, "duplicate": 1}) if it.options.get("duplicate") else it
+        for it in plan.nemesis
+    )
+    return replace(plan, nemesis=tuple(faults))
 
 
 def with_fewer_choices(
-    plan: Plan, made: Mapping[str, int], at_once: Shows, is_time: Callable[[], bool]
+    plan: Plan,
+    made: Mapping[str, int],
+    shows: Callable[[Plan], object],
+    is_time: Callable[[], bool],
 ) -> Plan:
     """The plan of simulated programs with a list of the choices that it takes, of those that its
     run has `made`: all others are ordinary. The plan itself, where too many are left."""
@@ -58,7 +193,7 @@ def with_fewer_choices(
     def leave_out(names: Collection[str]) -> bool:
         nonlocal left
         rest = {name: number for name, number in left.items() if name not in names}
-        if is_time() and at_once(replace(plan, options={**options, "choices": rest})):
+        if is_time() and shows(replace(plan, options={**options, "choices": rest})):
             left = rest
         return left is rest
 
@@ -93,120 +228,273 @@ def removed(plan: Plan, small: Plan) -> tuple[str, ...]:
     return (*gone, *(f"the option {name}" for name in sorted(options)))
 
 
-def _least(
-    plan: Plan, smaller: Callable[[Plan], Iterator[Plan]], shows: Shows, is_time: Callable[[], bool]
-) -> Plan:
-    """The plan once none of what is `smaller` in one way shows it any more."""
-    candidates = smaller(plan)
-    while is_time():
-        candidate = next(candidates, None)
-        if candidate is None:
-            break
-        if found := shows(candidate):
-            plan, candidates = found, smaller(found)
-    return plan
+# Ways to be smaller. Each begins with its boldest step.
 
 
-# Ways to be smaller, each with the boldest step first.
+def _share(misses: int) -> float:
+    """How much to leave out."""
+    return (0.9, 0.5, 0.75, 0.25, 0.5, 0.1)[misses % 6]
 
 
-def _rounded(plan: Plan) -> Iterator[Plan]:
-    """With times in whole ms, which are easier to read."""
-    faults = tuple(_in_ms(fault) for fault in plan.nemesis)
-    if faults != plan.nemesis:
-        yield replace(plan, nemesis=faults)
+def _ended(run: Failed, slack: Nanos) -> Plan | None:
+    """Without what came after the failure."""
+    if run.until is None or run.until >= run.plan.time_limit:
+        return None
+    ended = _up_to(run.plan, min(run.plan.time_limit, _in_ms(run.until + slack) + MS))
+    return None if ended == run.plan else ended
 
 
-def _in_ms(fault: Named) -> Named:
-    times = {name: duration(fault.options[name]) for name in ("at", "for") if name in fault.options}
-    whole = {name: exact(max(MS, time // MS * MS)) for name, time in times.items()}
-    return Named(fault.name, {**fault.options, **whole})
+def _up_to(plan: Plan, limit: Nanos) -> Plan:
+    ops = plan.ops and tuple(op for op in plan.ops if op.at < limit)
+    faults = tuple(fault for fault in plan.nemesis if _begins(fault) < limit)
+    return replace(plan, time_limit=limit, nemesis=faults, ops=ops)
 
 
-def _alone(plan: Plan) -> Iterator[Plan]:
-    """One fault, the last first, as soon as the cluster is up, and little time after it."""
-    for fault in reversed(plan.nemesis if len(plan.nemesis) > 1 else ()):
-        lasts = duration(fault.options.get("for", 0))
-        limit = QUIET + min(lasts, 4 * SECOND) + SECOND
-        if limit < plan.time_limit:
-            yield replace(plan, nemesis=(_moved(fault, _begins(fault) - QUIET),), time_limit=limit)
+def _shorter(run: Failed, misses: int, rng: Random) -> Plan | None:
+    """With an earlier end."""
+    plan = run.plan
+    if not misses and (ended := _ended(run, SLACK if plan.ops is None else 0)):
+        return ended
+    if run.until is not None and run.until < plan.time_limit and plan.nemesis:
+        return None  # the run is no longer than its failure takes
+    limit = _in_ms(round(plan.time_limit * (1 - _share(misses))))
+    return _up_to(plan, limit) if limit >= SHORTEST else None
 
 
-def _sooner(plan: Plan) -> Iterator[Plan]:
-    """Without the quiet time before the first fault."""
-    quiet = min((_begins(fault) for fault in plan.nemesis), default=0)
-    for share in (1.0, 0.5):
-        gone = int((quiet - QUIET) * share) // MS * MS
-        if gone > QUIET:
-            faults = tuple(_moved(fault, gone) for fault in plan.nemesis)
-            yield replace(plan, nemesis=faults, time_limit=max(SHORTEST, plan.time_limit - gone))
+def _later(run: Failed, misses: int, rng: Random) -> Plan | None:
+    """Without the beginning: one of the last faults is now the first, and comes soon."""
+    plan = run.plan
+    end = _end(run)
+    moments = {*map(_begins, plan.nemesis), *(run.history.calls[i].invoke.time for i in run.core)}
+    starts = sorted((at for at in {*moments, end - QUIET} if 1.2 * QUIET < at < end), reverse=True)
+    if not starts:
+        return None
+    start = _in_ms(starts[min(misses, int(rng.expovariate(0.4))) % len(starts)])
+    gone = start - QUIET
+    faults = tuple(it for it in plan.nemesis if "at" not in it.options or _ends(it) > start)
+    kept = _core(run)
+    ops = plan.ops and tuple(op for i, op in enumerate(plan.ops) if op.at >= gone or i in kept)
+    later = _shifted(replace(plan, nemesis=faults, ops=ops), -gone, QUIET // 2)
+    later = _steady(_rounded(replace(later, time_limit=plan.time_limit - gone)))
+    return _with_more_copies(later) if rng.random() < 0.5 else later
 
 
-def _moved(fault: Named, by: Nanos) -> Named:
-    at = exact(_begins(fault) - by)
-    return Named(fault.name, {**fault.options, "at": at}) if "at" in fault.options else fault
+class _Fewer:
+    """Leaves out some of a plan's faults or `ops`, and learns from each miss which are needed
+    (Wang and others, "Probabilistic Delta Debugging", 2021). `odds` guesses at first how likely
+    each is to be needed."""
+
+    def __init__(self, field: str, odds: Callable[[Failed], list[float]]) -> None:
+        self._field, self._guess = field, odds
+        self._learnt: dict[str, float] = {}
+        self._last: dict[str, float] = {}  # what was left out, with its odds
+
+    def __call__(self, run: Failed, misses: int, rng: Random) -> Plan | None:
+        items = getattr(run.plan, self._field)
+        if not items:
+            return None
+        names = [repr(item) for item in items]
+        if self._last and self._last.keys() <= {*names}:  # so one of them is needed
+            one = 1 - prod(1 - odds for odds in self._last.values())
+            self._learnt |= {name: odds / one for name, odds in self._last.items()}
+        guessed = self._guess(run)
+        odds = [self._learnt.get(*pair) for pair in zip(names, guessed, strict=True)]
+        if min(odds) > 0.99:  # but chance may have been against us
+            self._learnt.clear()
+            odds = guessed
+        order = sorted(range(len(items)), key=odds.__getitem__)
+        chances = accumulate((1 - odds[i] for i in order), mul)
+        _, size = max((size * chance, size) for size, chance in enumerate(chances, 1))
+        gone = set(order[:size])
+        self._last = {names[i]: odds[i] for i in gone}
+        rest: Any = tuple(item for i, item in enumerate(items) if i not in gone)
+        return replace(run.plan, **{self._field: rest})
 
 
-def _shorter(plan: Plan) -> Iterator[Plan]:
-    for share in (0.25, 0.5, 0.75, 0.9):
-        limit = int(plan.time_limit * share) // MS * MS
-        if limit >= SHORTEST:
-            begun = tuple(fault for fault in plan.nemesis if _begins(fault) < limit)
-            yield replace(plan, time_limit=limit, nemesis=begun)
+def _odds_of_faults(run: Failed) -> list[float]:
+    """The nearer a fault is to the failure, the more likely it is needed."""
+    end = _end(run)
+    gaps = [max(0, end - _ends(it)) if "at" in it.options else 0 for it in run.plan.nemesis]
+    return _scaled([1 / (1 + gap / SECOND) ** 2 for gap in gaps], needed=1.5)
+
+
+def _odds_of_ops(run: Failed) -> list[float]:
+    """The core is needed; after that, rather what has its key, and what is no read."""
+    ops, core = run.plan.ops or (), _core(run)
+    keys = [ops[i].key for i in core]
+    weights = [(5 if op.key in keys else 1) * (1 if op.f in READS else 3) for op in ops]
+    return [0.9 if i in core else odds for i, odds in enumerate(_scaled(weights, needed=3))]
+
+
+def _scaled(weights: Sequence[float], needed: float) -> list[float]:
+    total = sum(weights)
+    return [min(0.5, needed * weight / total) for weight in weights]
+
+
+def _joined(run: Failed, misses: int, rng: Random) -> Plan | None:
+    """With one longer fault in place of several of its kind. Only for cores, and only as long as
+    `explore` might draw it: a program may promise less during a longer fault."""
+    faults = run.plan.nemesis
+    timed = [it for it in faults if it.name in JOINABLE and "at" in it.options]
+    kinds = Counter(fault.name for fault in timed)
+    several = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
+    if not several or not _has_cores(run.plan):
+        return None
+    one = several[-1 - misses % len(several)]
+    others = [it for it in several if it.name == one.name and it is not one]
+    others.sort(key=lambda it: abs(_begins(it) - _begins(one)))
+    parts = [one, *others[: len(others) if misses % 3 == 0 else 1]]
+    begin, end = min(map(_begins, parts)), max(map(_ends, parts))
+    if end - begin > max(JOINED, *(_ends(it) - _begins(it) for it in parts)):
+        return None
+    long = Named(one.name, {**one.options, "at": exact(begin), "for": exact(end - begin)})
+    rest = [fault for fault in faults if fault not in parts]
+    return replace(run.plan, nemesis=tuple(sorted((*rest, long), key=_begins)))
+
+
+def _steadier(run: Failed, misses: int, rng: Random) -> Plan | None:
+    plan = _steady(run.plan)
+    return None if plan == run.plan else _rounded(plan)
+
+
+def _steady(plan: Plan) -> Plan:
+    """A plan of simulated cores in which a change at one time leaves later chance as it is."""
+    return replace(plan, options={**STEADY, **plan.options}) if _has_cores(plan) else plan
+
+
+def _has_cores(plan: Plan) -> bool:
+    return not build.has_processes(plan, build.system_of(plan))
+
+
+def _slower(run: Failed, misses: int, rng: Random) -> Plan | None:
+    """At a lower rate, where the operations cannot be listed."""
+    plan = run.plan
+    rate = min(plan.rate or inf, run.ops * SECOND / plan.time_limit)
+    if plan.ops is not None or rate <= 1:
+        return None
+    return replace(plan, rate=max(1, round(rate * (1 - _share(misses)))))
+
+
+def _plainer(run: Failed, misses: int, rng: Random) -> Plan | None:
+    """One of the plans that are easier to read."""
+    plans = [plan for plan in _plain(run.plan) if plan != run.plan]
+    plan = plans[misses % len(plans)] if plans else None
+    return plan if plan and not build.validate(plan, to_run=True) else None
+
+
+def _plain(plan: Plan) -> Iterable[Plan]:
+    """Times in whole ms, fewer clients and nodes, and links, disks and readers as they are by
+    themselves. What else the plan gives to system and workload stays: the promise may rest on
+    it."""
+    load = plan.workload
+    varied = sorted(load.options.keys() & VARIED - {"keys"})
+    yield _rounded(plan)
+    if _is_spelled_out(plan):  # so these have no say
+        yield replace(plan, workload=Named(load.name, _without(load.options, *varied)), rate=0.0)
+    keys = load.options.get("keys", build.workload(plan).keys)
+    if isinstance(keys, int) and keys > 1 and not _is_spelled_out(plan):
+        for fewer in (1, keys // 2):
+            yield replace(plan, workload=Named(load.name, {**load.options, "keys": fewer}))
+    for nodes in range(1, plan.nodes if takes_any_nodes(plan) else 0):
+        yield replace(plan, nodes=nodes)
+    for clients in dict.fromkeys((plan.nodes, plan.concurrency // 2, 2, 1)):
+        if 0 < clients < plan.concurrency:
+            ops = plan.ops and tuple(
+                op if op.client is None else replace(op, client=op.client % clients)
+                for op in plan.ops
+            )
+            yield replace(plan, concurrency=clients, ops=ops)
+    for name in sorted(plan.options.keys() - {"choices", *STEADY}):
+        yield replace(plan, options=_without(plan.options, name))
+    for name in varied:
+        yield replace(plan, workload=Named(load.name, _without(load.options, name)))
+
+
+# Times
+
+
+def _end(run: Failed) -> Nanos:
+    """When the failure was there, or else the clients' time was over."""
+    return min(run.plan.time_limit, run.until or run.plan.time_limit)
 
 
 def _begins(fault: Named) -> Nanos:
     return duration(fault.options.get("at", 0))
 
 
-def _fewer_faults(plan: Plan) -> Iterator[Plan]:
-    """Without all, without each half, each quarter, and so on."""
-    faults, size = plan.nemesis, len(plan.nemesis)
-    while size:
-        for start in range(0, len(faults), size):
-            yield replace(plan, nemesis=(*faults[:start], *faults[start + size :]))
-        size //= 2
+def _ends(fault: Named) -> Nanos:
+    return _begins(fault) + duration(fault.options.get("for", 0))
 
 
-def _fewer_clients(plan: Plan) -> Iterator[Plan]:
-    for clients in (plan.concurrency // 4, plan.concurrency // 2, plan.concurrency - 1):
-        if 0 < clients < plan.concurrency:
-            yield replace(plan, concurrency=clients)
-    if plan.rate > 1:
-        yield replace(plan, rate=round(plan.rate / 2, 1))
+def _in_ms(time: Nanos) -> Nanos:
+    return time // MS * MS
 
 
-def _fewer_keys(plan: Plan) -> Iterator[Plan]:
-    keys = plan.workload.options.get("keys", 5)
-    for fewer in (1, keys // 2 if isinstance(keys, int) else 1):
-        if isinstance(keys, int) and 0 < fewer < keys:
-            options = {**plan.workload.options, "keys": fewer}
-            yield replace(plan, workload=Named(plan.workload.name, options))
+def _rounded(plan: Plan) -> Plan:
+    return _retimed(plan, _in_ms)
 
 
-def _plainer(plan: Plan) -> Iterator[Plan]:
-    """Fewer nodes, and links, disks and readers as they are by themselves. What else the plan gives
-    to system and workload stays: the promise may rest on it."""
-    for nodes in range(1, plan.nodes if takes_any_nodes(plan) else 0):
-        yield replace(plan, nodes=nodes)
-    for name in sorted(plan.options.keys() - {"choices"}):
-        yield replace(plan, options={k: v for k, v in plan.options.items() if k != name})
-    load = plan.workload
-    for name in sorted(load.options.keys() & VARIED - {"keys"}):
-        rest = {k: v for k, v in load.options.items() if k != name}
-        yield replace(plan, workload=Named(load.name, rest))
+def _shifted(plan: Plan, by: Nanos, earliest: Nanos = 0) -> Plan:
+    return _retimed(plan, lambda time: max(min(time, earliest), time + by))
 
 
-WAYS = (
-    _rounded,
-    _alone,
-    _sooner,
-    _shorter,
-    _fewer_faults,
-    _fewer_clients,
-    _fewer_keys,
-    _plainer,
-)
+def _retimed(plan: Plan, new: Callable[[Nanos], Nanos]) -> Plan:
+    """The plan with each time of its faults and operations changed."""
+
+    def moved(fault: Named) -> Named:
+        if "at" not in fault.options:
+            return fault
+        at = new(_begins(fault))
+        lasts = {"for": exact(max(MS, new(_ends(fault)) - at))} if "for" in fault.options else {}
+        return Named(fault.name, {**fault.options, "at": exact(at), **lasts})
+
+    ops = plan.ops and tuple(replace(op, at=new(op.at)) for op in plan.ops)
+    return replace(plan, nemesis=tuple(map(moved, plan.nemesis)), ops=ops)
+
+
+def _without(options: Mapping[str, Any], *names: str) -> dict[str, Any]:
+    return {name: value for name, value in options.items() if name not in names}
+
+
+# Operations as they came.
+
+
+def _listed(run: Failed) -> Plan | None:
+    """The plan with the operations of its run. Where the workload allows it they are spelled out,
+    the final reads among them; otherwise only their times are listed."""
+    plan, invoked = run.plan, [call.invoke for call in run.history.calls]
+    if len(invoked) > MOST_OPS:
+        return None
+    if not build.workload(plan).listable:
+        return replace(plan, ops=tuple(Listed(o.time) for o in invoked if o.time < plan.time_limit))
+    end = max(plan.time_limit, _in_ms(run.until or 0) + MS)
+    ops = []
+    for op in invoked:
+        key = None if op.key is UNSET else op.key
+        ops.append(Listed(op.time, _client(plan, op), op.f, key, op.value, op.node or ""))
+    return _up_to(replace(plan, ops=tuple(ops), nemesis=explicit(plan, run.history)), end)
+
+
+def _is_spelled_out(plan: Plan) -> bool:
+    return bool(plan.ops and plan.ops[0].f)
+
+
+def _core(run: Failed) -> set[int]:
+    """The places of the core among the plan's `ops`. Each client takes its own in their order."""
+    plan, core = run.plan, set()
+    waiting: dict[int | None, deque[int]] = defaultdict(deque)
+    for i, op in enumerate(plan.ops or ()):
+        waiting[op.client].append(i)
+    for place, call in enumerate(run.history.calls):
+        if own := waiting[_client(plan, call.invoke) if _is_spelled_out(plan) else None]:
+            i = own.popleft()
+            if place in run.core:
+                core.add(i)
+    return core
+
+
+def _client(plan: Plan, op: Op) -> int:
+    return int(op.process) % plan.concurrency
 
 
 # Faults as they came.

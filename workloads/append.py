@@ -70,4 +70,5 @@ def _workload(name: str, change: str, rng: Random, options: Mapping[str, Any]) -
         generator=gen.lift(client),
         final=client.finals(),
         checkers={"transactions": Transactions(options.get("level", STRICTEST))},
+        listable=True,
     )

@@ -130,6 +130,7 @@ def kv(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         checkers=_checkers(options),
         system_options={name: options[name] for name in MODE if name in options},
         roles=roles,
+        listable=True,
     )
 
 

@@ -61,6 +61,7 @@ def load(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=ops,
         final=None,
         checkers={"linearizable": Linearizable(Register())},
+        listable=True,
     )
 
 

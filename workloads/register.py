@@ -139,6 +139,7 @@ def _workload(
         system_options=_read_mode(options),
         roles=roles,
         keys=len(keys),
+        listable=True,
     )
 
 

@@ -213,6 +213,7 @@ def tree(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         final=gen.lift(_AtTheEnd(client.sketch, nodes)),
         checkers={"zookeeper": ZooKeeperGuarantee()},
         pipeline=pipeline,
+        listable=True,
     )
 
 

@@ -41,7 +41,8 @@ from weaklink.harness.situations import NOBODY, Situation
 from weaklink.harness.store import ask_inside, folder_name, load_outcome, write_json
 
 SHRINKING = {"sim": 60 * SECOND, "live": 600 * SECOND}  # for one failure, at most
-FIT = {"sim": 0, "live": 20}  # runs into that time, at least: fewer live ones find nothing smaller
+FIT = {"sim": 0, "live": 10}  # runs into that time, at least: fewer live ones find nothing smaller
+SHARE = 0.25  # of a campaign's time, for all failures together
 RETRIES = 5  # seeds that an example of an earlier failure is given: its moment may have moved
 SHOWN = 3  # states that no fault met, and reasons why nobody knows
 
@@ -57,13 +58,21 @@ class Run(Struct, frozen=True):
     earlier: str = ""
     is_smallest: bool = False
 
+    @property
+    def is_sparse(self) -> bool:
+        """Whether it is an example with so few operations that a mended system may leave a check
+        without a verdict. Such a run says nothing, and is not counted."""
+        return bool(self.earlier) and self.plan.ops is not None
+
 
 class Shrink(Struct, frozen=True):
-    """A piece of work: to make the plan of a failed run smaller."""
+    """A piece of work: to make the plan of a failed run smaller. It was handed out at `begun`
+    (s, monotonic)."""
 
     failure: str
     folder: Path
     limit: Nanos
+    begun: float = 0.0
 
 
 def chaos(
@@ -145,7 +154,7 @@ class _Campaign:
         name = f"{folder_name(self._started)}-{secrets.token_hex(3)}.json"
         self._tally_file = flags.results / nights.NIGHTS / name
         self._to_shrink: list[RunResult] = []
-        self._shrinking = 0.0  # seconds set aside for it so far
+        self._shrinking: dict[str, float] = {}  # seconds, by failure: set aside, or taken
         self._situations: dict[Situation, int] = {}  # the number of the run that first was in it
 
     def run(
@@ -163,16 +172,19 @@ class _Campaign:
         if self._end > self._begun:  # else it is one run, as we say to repeat it: no new night
             self._tally.campaigns = [f"{command} {hands.shard}".strip()]
         saved = failures.saved(results, plans) if self._flags.seed is None else ()
-        work = self._work(saved, iter(fresh), len(plans))
+        jobs = hands.at_a_time(plans)
+        work = self._work(saved, iter(fresh), len(plans), max(1, jobs))
         do = partial(_do, results, self._keep)
         try:
-            for _, piece, came in hands.carry_out(do, work, hands.at_a_time(plans), _patience):
+            for _, piece, came in hands.carry_out(do, work, jobs, _patience):
                 if isinstance(piece, Run):
                     assert came is not None and not isinstance(came, Smaller)
                     judged = None if isinstance(came, RunResult) else self._judged(piece)
                     self._ran(piece, judged or outcome_of(came, piece.plan, piece.command))
-                elif isinstance(came, Smaller):
-                    self._shrunk(piece.failure, came)
+                else:
+                    self._shrinking[piece.failure] = time.monotonic() - piece.begun
+                    if isinstance(came, Smaller):
+                        self._shrunk(piece.failure, came)
         finally:
             for piece in [*self._under_way.values()]:
                 if judged := self._judged(piece):
@@ -241,12 +253,12 @@ class _Campaign:
         ]
 
     def _work(
-        self, saved: Iterable[Saved], fresh: Iterator[Plan], plans: int
+        self, saved: Iterable[Saved], fresh: Iterator[Plan], plans: int, jobs: int
     ) -> Iterator[Run | Shrink]:
         """What to do next, as somebody is free: examples of earlier failures, in up to half of the
         time, then at least one fresh plan. Each of the `plans` has a run before anything is made
         smaller, while that fits in half of what is left. From then on a new failure is made smaller
-        at once, as long as that takes no more than half of the time."""
+        at once, as long as that has taken no more than its SHARE of the time of all `jobs`."""
         flags = Flags(results=self._flags.results)
         for one in saved:
             for seed in range(one.plan.seed, one.plan.seed + RETRIES):
@@ -260,16 +272,19 @@ class _Campaign:
                 break
             yield self._to_run(next(fresh), self._flags)
         while (left := self._end - time.monotonic()) > 0:
-            if self._to_shrink and self._shrinking <= (time.monotonic() - self._begun) / 2:
-                share = left / 2 / len(self._to_shrink)  # one must not take the time of all
+            taken, now = sum(self._shrinking.values()), time.monotonic()
+            if self._to_shrink and taken <= SHARE * jobs * (now - self._begun):
+                rest = SHARE * jobs * (self._end - self._begun) - taken
+                # Some of it is for the smallest run and its pictures, and for the next failure.
+                share = min(left / 2, rest / max(1.5, len(self._to_shrink)))
                 failed = self._to_shrink.pop(0)
                 limit = min(SHRINKING[failed.driver], round(share * SECOND))
                 if limit < FIT[failed.driver] * failed.duration_s * SECOND:
                     continue
-                self._shrinking += limit / SECOND
+                self._shrinking[failed.failure] = limit / SECOND
                 assert failed.folder is not None
                 say(f"{failed.plan}: making its plan smaller for {show(limit)}", err=True)
-                yield Shrink(failed.failure, failed.folder, limit)
+                yield Shrink(failed.failure, failed.folder, limit, now)
             else:
                 yield self._to_run(next(fresh), self._flags)
 
@@ -280,6 +295,8 @@ class _Campaign:
 
     def _ran(self, piece: Run, outcome: RunResult) -> None:
         self._under_way.pop(piece.command, None)
+        if piece.is_sparse and outcome.exit == EXIT_UNKNOWN:
+            return
         for situation in outcome.situations:
             self._situations.setdefault(situation, len(self._outcomes))
         outcome = replace(outcome, situations=frozenset())
@@ -323,6 +340,7 @@ class _Campaign:
 def _do(results: Path, keep: str, piece: Run | Shrink) -> RunResult | Smaller | None:
     """Carry out a piece of work. What cannot be made smaller stays as it is."""
     if isinstance(piece, Run):
+        keep = "wrong" if piece.is_sparse else keep
         return attempt(
             piece.plan, results=results, command=piece.command, keep=keep, known=piece.known
         )

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
-from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
@@ -23,22 +23,31 @@ from weaklink.harness.commands import load, words
 from weaklink.harness.commands.attempt import attempt, outcome_of, patience
 from weaklink.harness.commands.crew import carry_out
 from weaklink.harness.commands.terminal import say
-from weaklink.harness.contracts.checker import INVALID
+from weaklink.harness.contracts.checker import INVALID, Result
 from weaklink.harness.error import UserError
+from weaklink.harness.history import History
 from weaklink.harness.interpreter import Interpreter
-from weaklink.harness.outcome import EXIT_BROKEN, Judged, RunResult, expected, wrongs
+from weaklink.harness.outcome import EXIT_BROKEN, EXIT_WRONG, Judged, RunResult, expected, wrongs
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report.brief import Shrinking, tell_shrinking
 from weaklink.harness.report.words import several
-from weaklink.harness.run import run_plan
-from weaklink.harness.shrink import explicit, removed, shrunk, with_fewer_choices
-from weaklink.harness.store import CHOICES, SHRUNK, contents, delete, load_run, write_whole
+from weaklink.harness.run import check_all, run_plan
+from weaklink.harness.shrink import Failed, explicit, failed, removed, shrunk, with_fewer_choices
+from weaklink.harness.store import (
+    CHOICES,
+    SHRUNK,
+    StoredRun,
+    contents,
+    delete,
+    load_results,
+    load_run,
+    point,
+    write_whole,
+)
 
 LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
 AGAIN = 5  # runs of the smallest plan of a live run
-SEEDS = 3  # that are tried with each smaller plan, at least
 SCHEDULE = 0.4  # of the budget, for the schedule of simulated programs once their plan is small
-SHARE = 0.08  # of the budget that each smaller plan gets, where its runs are short
 
 
 class _TookLong(BaseException):
@@ -81,26 +90,32 @@ def shrink(name: str, *, budget: str, results: Path) -> int:
     folder = load.run_folder(name, results)
     say(f"{folder}: making its plan smaller for {show(limit)}")
     small = smaller(folder, limit, results)
+    if small is None:
+        say(f"nothing smaller was found in {show(limit)}: the plan stays as it is")
+        return int(load_results(folder).get("exit", EXIT_WRONG))
     words.say_run(small.outcome, small.plan)
     say(small.gain)
     return small.outcome.exit
 
 
-def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
+def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     """The smallest plan for what a run showed, found within `limit` and written into its folder:
-    also where this is stopped, with a note of it on KeyboardInterrupt."""
-    end = time.monotonic() + limit / SECOND
+    also where this is stopped, with a note of it on KeyboardInterrupt. Its run has no more faults
+    than the first, and no more operations. None where there is no such plan."""
+    begun, seconds = time.monotonic(), limit / SECOND
     stored = load_run(folder)
     plan = build.load_plan(folder / "plan.yaml", to_run=True)
     looked, wrong = _shown(folder, plan, stored.results.get("results", {}))
+    took = stored.results.get("duration_s", 0.0)
     if plan.driver == "live":  # some time is for the runs of the smallest plan
-        end -= min(limit / SECOND / 2, AGAIN * stored.results.get("duration_s", 0.0))
+        seconds -= min(seconds / 2, AGAIN * took)
     has_schedule = plan.driver == "sim" and build.has_processes(plan, build.system_of(plan))
-    later = SCHEDULE * limit / SECOND * has_schedule
-    longest = max(LONGEST, TIMES * stored.results.get("duration_s", 0.0))
-    ops = len(stored.history.calls)
-    tries = _Tries(wrong, looked.expect, SHARE * limit / SECOND, end - later, longest, ops)
+    first = _first(looked, stored, wrong)
+    tries = _Tries(wrong, first, longest=max(LONGEST, TIMES * took))
     path, flags = folder / SHRUNK, load.Flags(results=results)
+
+    def spent(share: float = 1 - SCHEDULE * has_schedule) -> float:
+        return (time.monotonic() - begun) / max(seconds * share, 1e-9)
 
     def kept(best: Plan) -> tuple[Plan, str]:
         small = replace(best, name=plan.name, path=path, expect=plan.expect)
@@ -109,28 +124,29 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
         return small, again
 
     try:
-        best = shrunk(looked, stored.history, tries.at_once, tries, tries.is_time)
-        is_smallest = tries.is_time()
+        best = shrunk(first, tries, spent).plan
+        is_smallest = spent() < 1
         if has_schedule:
-            tries.end = end
-            best = with_fewer_choices(best, _choices(best), tries.at_once, tries.is_time)
+            best = with_fewer_choices(best, _choices(best), tries, lambda: spent(1) < 1)
     except KeyboardInterrupt as stopped:
-        if tries.best:
-            kept(tries.best)
+        if tries.best is not first:
+            kept(tries.best.plan)
             stopped.add_note(f"the smallest plan so far: {path}")
         raise
-    is_smallest = is_smallest and tries.is_time()
+    if best == looked:
+        return None
+    is_smallest = is_smallest and spent(1) < 1
     small, again = kept(best)
     outcome, shown = _ran(small, again, results, tries)
-    before = _size(len(explicit(plan, stored.history)), ops)
-    after = _size(_faults(small, outcome), outcome.ops)
+    faults = _faults(small, outcome)
+    if faults > first.faults or outcome.ops > first.ops:  # live, no two runs are alike
+        _discard(path, outcome, results)
+        return None
     choices = small.options.get("choices")
-    runs = several(tries.count, "run")
-    gain = f"from {before} to {after}, by {runs}"
-    if not tries.best or (after == before and choices is None):
-        gain = f"nothing smaller was found in {runs}"
-    elif outcome.ops > ops:  # live, where no two runs are alike
-        gain = f"no shorter run was found in {runs} (this one has {after})"
+    gain = f"from {_size(first.faults, first.ops)} to {_size(faults, outcome.ops)}"
+    gain += f", by {several(tries.count, 'run')}"
+    if (faults, outcome.ops) == (first.faults, first.ops) and choices is None:
+        gain = f"nothing smaller was found in {several(tries.count, 'run')}"
     if not is_smallest:
         gain += ", before time ran out"
     if choices is not None:
@@ -142,12 +158,37 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller:
         why = "something outlives a run, or depends on the order of a set"
         gain += f"; in a new process it DOES NOT fail: {why}"
     if shown and outcome.folder:
-        first = replace(plan, nemesis=explicit(plan, stored.history))
-        told = Shrinking(gain, removed(first, small), folder.resolve().name, outcome.folder.name)
+        timed = replace(plan, nemesis=explicit(plan, stored.history))
+        told = Shrinking(gain, removed(timed, small), folder.resolve().name, outcome.folder.name)
         with suppress(OSError, UserError):  # the smallest plan is kept all the same
             tell_shrinking(outcome.folder, told)
             tell_shrinking(folder, told)
     return Smaller(small, is_smallest, outcome, shown, f"{gain}: {path}")
+
+
+def _first(plan: Plan, stored: StoredRun, wrong: str) -> Failed:
+    """The run that was kept. Its files do not say which operations prove the failure, so that check
+    is made again."""
+    every = build.test(replace(plan, stop_on="")).checkers
+    checkers = {name: one for name, one in every.items() if _is_of(wrong, name)}
+    checked = check_all(checkers, stored.history)
+    return _failed(plan, stored.history, checked, stored.results.get("figures", {}), wrong)
+
+
+def _failed(
+    plan: Plan,
+    history: History,
+    checked: Mapping[str, Result],
+    figures: Mapping[str, Any],
+    wrong: str,
+) -> Failed:
+    result = next((one for name, one in checked.items() if _is_of(wrong, name)), None)
+    stopped = figures.get("simulated_end") if _is_of(wrong, "invariants") else None
+    return failed(plan, history, result, stopped)
+
+
+def _is_of(wrong: str, checker: str) -> bool:
+    return wrong.startswith(f"{checker}: ")
 
 
 def _shown(folder: Path, plan: Plan, results: Mapping[str, Any]) -> tuple[Plan, str]:
@@ -179,13 +220,22 @@ def _ran(small: Plan, again: str, results: Path, tries: _Tries) -> tuple[RunResu
     shown = int(tries.is_shown(outcome))
     for _ in range(AGAIN - 1 if small.driver == "live" else 0):
         if shown:
-            shown += tries.shows(small)
+            shown += tries.once(small) is not None
         else:
             if outcome.folder:
                 delete(outcome.folder)
             outcome = do(small)
             shown = int(tries.is_shown(outcome))
     return outcome, shown
+
+
+def _discard(path: Path, outcome: RunResult, results: Path) -> None:
+    """Delete a plan that is not smaller after all, and its run. `latest` is the first run again."""
+    path.unlink()
+    if outcome.folder:
+        delete(outcome.folder)
+        with suppress(OSError):
+            point(results / "latest", os.path.relpath(path.parent, results))
 
 
 def _choices(plan: Plan) -> dict[str, int]:
@@ -211,62 +261,58 @@ def _size(faults: int, ops: int) -> str:
 
 
 class _Tries:
-    """Runs plans until `end` (s, monotonic), and says which seed shows what is `wrong`; the `best`
-    is the last that did. A simulated run takes `longest` s at most. One with more than
-    `most_ops` is no gain, though it may have fewer faults: without them, clients get more done."""
+    """Runs plans, and says whether they show what is `wrong` in the `first` run. The `best` is the
+    smallest run that did. A simulated run takes `longest` s at most. One with more faults or more
+    operations than the first is no gain: without some faults, clients get more done."""
 
-    def __init__(
-        self,
-        wrong: str,
-        expect: Mapping[str, str],
-        patience: float,
-        end: float,
-        longest: float,
-        most_ops: int,
-    ) -> None:
-        self._wrong, self._expect, self._patience, self.end = wrong, expect, patience, end
-        self._longest, self._most_ops = longest, most_ops
+    def __init__(self, wrong: str, first: Failed, *, longest: float) -> None:
+        self._wrong, self._longest = wrong, longest
+        self._first = self.best = first
         self.count = 0
-        self.best: Plan | None = None
 
-    def is_time(self) -> bool:
-        """Whether there is time left."""
-        return time.monotonic() < self.end
+    def __call__(self, plan: Plan) -> Failed | None:
+        """The plan's run, if it shows the failure. Live, two of three runs have to: one may be
+        luck."""
+        if self._is_in_vain(plan):
+            return None
+        run = self.once(plan)
+        if run and plan.driver == "live":
+            run = self.once(plan) or self.once(plan)
+        if run is None or run.faults > self._first.faults or run.ops > self._first.ops:
+            return None
+        self.best = min(run, self.best, key=lambda run: run.size)
+        return run
 
-    def at_once(self, plan: Plan) -> Plan | None:
-        """The plan, if it shows it with its own seed; live, where that says little, never."""
-        return self._first(plan, 1, 0.0) if plan.driver == "sim" else None
+    def _is_in_vain(self, plan: Plan) -> bool:
+        """Whether the failure is missing from the run without its recovery, which may well be the
+        longest part. This is only asked where the failure comes before that."""
+        best = self.best
+        is_early = best.until is not None and best.until <= best.plan.time_limit
+        if not is_early or build.has_processes(best.plan, build.system_of(best.plan)):
+            return False
+        hasty = replace(plan, recovery=0, options={**plan.options, "settle": 0})
+        return self.once(hasty) is None
 
-    def __call__(self, plan: Plan) -> Plan | None:
-        return self._first(plan, SEEDS, self._patience)
-
-    def _first(self, plan: Plan, seeds: int, patience: float) -> Plan | None:
-        """The plan with the first seed that shows it, of so many and for so long."""
-        until = time.monotonic() + patience
-        missing = 2 if plan.driver == "live" else 1  # once may be luck
-        for tries in count():
-            if not self.is_time() or (tries >= seeds and time.monotonic() > until):
-                break
-            tried = replace(plan, seed=plan.seed + tries)
-            try:
-                missing -= self.shows(tried)
-            except (Exception, SystemExit, _TookLong):
-                return None  # the system cannot do with it, or it is no plan
-            if not missing:
-                self.best = tried
-                return tried
-        return None
-
-    def shows(self, plan: Plan) -> bool:
-        """Run the plan once; nothing of the run is kept."""
+    def once(self, plan: Plan) -> Failed | None:
+        """Run the plan once; no file of the run is kept."""
         self.count += 1
-        is_live = plan.driver == "live"
-        with TemporaryDirectory() if is_live else _within(self._longest) as folder:
-            results = Path(folder) if folder else None
-            now = datetime.now().astimezone()
-            outcome = run_plan(plan, results=results, started=now, keep="nothing")
-        return self.is_shown(outcome) and (is_live or outcome.ops <= self._most_ops)
+        seen: list[tuple[History, Mapping[str, Result]]] = []
+        try:
+            is_live = plan.driver == "live"
+            with TemporaryDirectory() if is_live else _within(self._longest) as folder:
+                outcome = run_plan(
+                    plan,
+                    results=Path(folder) if folder else None,
+                    started=datetime.now().astimezone(),
+                    keep="nothing",
+                    on_checked=lambda history, checked: seen.append((history, checked)),
+                )
+        except (Exception, SystemExit, _TookLong):
+            return None  # the system cannot do with it, or it is no plan
+        if not self.is_shown(outcome):
+            return None
+        return _failed(plan, *seen[0], outcome.figures, self._wrong)
 
     def is_shown(self, outcome: RunResult) -> bool:
         """Whether the same went wrong, also where the plan itself expects it."""
-        return self._wrong in _wrongs(outcome.results, self._expect)
+        return self._wrong in _wrongs(outcome.results, self._first.plan.expect)

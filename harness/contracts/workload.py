@@ -33,7 +33,8 @@ class Workload(Struct, frozen=True):
     a plan's `require` wants to see some (empty: all of `needs`). A system that supports all of
     `own` does them itself, without `wrap`. `roles` are those of nodes that its clients turn to;
     `keys` is how many it uses, `rate` how many operations a second there are where a plan does not
-    say.
+    say. It is `listable` if its checkers are right about any list of its operations, in any order
+    and without the final reads: then a plan's `ops` may spell them out.
     """
 
     name: str
@@ -49,6 +50,7 @@ class Workload(Struct, frozen=True):
     roles: frozenset[str] = frozenset()
     keys: int = 1
     rate: float = 0.0
+    listable: bool = False
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """The workload as a system that supports these operations is to do it."""

@@ -57,6 +57,7 @@ from weaklink.harness.generator.threads import (
     sequential,
 )
 from weaklink.harness.generator.timing import (
+    at_times,
     cycle_times,
     delay,
     sleep,
@@ -64,6 +65,7 @@ from weaklink.harness.generator.timing import (
     stoppable,
     synchronize,
     time_limit,
+    timetable,
     until,
     when,
 )
@@ -95,6 +97,7 @@ __all__ = [
     "Step",
     "Stream",
     "any",
+    "at_times",
     "check_op",
     "clients",
     "concat",
@@ -129,6 +132,7 @@ __all__ = [
     "synchronize",
     "then",
     "time_limit",
+    "timetable",
     "trace",
     "until",
     "until_ok",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
 from msgspec import Struct
@@ -19,7 +19,9 @@ from weaklink.harness.generator.contract import (
     Source,
     Step,
     Stream,
+    fill,
     lift,
+    mask_of,
 )
 from weaklink.harness.op import NODE_LINES, Op
 
@@ -120,6 +122,48 @@ def _uniform(limit: Nanos, rng: Random) -> Iterator[Nanos]:
 def _always(value: Nanos) -> Iterator[Nanos]:
     while True:
         yield value
+
+
+class AtTimes(Around, frozen=True):
+    """Emits one op at each of some times."""
+
+    times: Stream | None
+
+    def op(self, ctx: Context) -> Step:
+        if self.times is None:
+            return None
+        if self.times.item > ctx.time:
+            return Pending(self.times.item, True), self
+        step = self.inner.op(ctx)
+        if step is None:
+            return None
+        what, inner = step
+        return what, AtTimes(inner, self.times.next if type(what) is Op else self.times)
+
+
+def at_times(times: Iterable[Nanos], source: Source) -> Generator:
+    """One op of `source` at each of these times of the run, or as soon after it as there is one."""
+    return AtTimes(lift(source), Stream.of(times))
+
+
+class Timetable(Deaf, frozen=True):
+    """Emits given ops, each on its own thread and not before its time."""
+
+    ops: tuple[tuple[int, Op], ...]
+
+    def op(self, ctx: Context) -> Step:
+        for i, (thread, op) in enumerate(self.ops):
+            if op.time > ctx.time:
+                return Pending(op.time), self
+            if filled := fill(op, ctx.only(mask_of([thread]))):
+                return filled, Timetable(self.ops[:i] + self.ops[i + 1 :])
+        return (PENDING, self) if self.ops else None
+
+
+def timetable(ops: Iterable[tuple[int, Op]]) -> Generator:
+    """These ops, earliest first, each with the number of its thread. One whose thread is busy at
+    its time waits, and holds up no other thread."""
+    return Timetable(tuple(ops))
 
 
 class Sleep(Deaf, frozen=True):

@@ -8,17 +8,18 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from msgspec import Struct, to_builtins
+from msgspec import UNSET, Struct, to_builtins
 from msgspec.structs import asdict, fields
 
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.cost import Costs
+from weaklink.harness.op import Op, invoke
 
 PROGRAM = "program"  # the system of whoever has a command instead of a name
 SERVICES = "services"  # that of whoever has several kinds of processes
 OPERATIONS = "operations"  # the workload of whoever says what clients do in words of their own
 ALONE = "n"  # the only service of a system that has no others
-_TEXT = "tag:yaml.org,2002:str"
+_TEXT, _MAP = "tag:yaml.org,2002:str", "tag:yaml.org,2002:map"
 
 
 class Named(Struct, frozen=True):
@@ -44,6 +45,24 @@ class Require(Struct, frozen=True):
 
 
 NOTHING = Require(0, 0, 0, 0)
+
+
+class Listed(Struct, frozen=True, omit_defaults=True):
+    """One of a plan's `ops`: what the `client` of this number asks `at` a time of the run. Without
+    an `f` it is only a time, and the workload says what is asked, and by whom."""
+
+    at: Nanos
+    client: int | None = None
+    f: str = ""
+    key: Any = None
+    value: Any = None
+    node: str = ""
+
+    @property
+    def invocation(self) -> Op:
+        """The operation, for a generator."""
+        key = UNSET if self.key is None else self.key
+        return invoke(self.f, self.value, key=key, node=self.node or UNSET, time=self.at)
 
 
 class Logs(Struct, frozen=True, omit_defaults=True, rename={"but": "except"}):
@@ -80,6 +99,7 @@ class Plan(Struct, frozen=True):
     time_limit: Nanos = 20 * SECOND
     concurrency: int = 10
     rate: float = 0.0  # operations a second over all threads; 0: as fast as they can
+    ops: tuple[Listed, ...] | None = None  # all that clients ask, in place of a rate
     test_count: int = 1
     nodes: int = 3
     hosts: str | tuple[str, ...] = "local"  # or "namespaces", or ssh:// addresses
@@ -110,6 +130,10 @@ def package_names(plan: Plan) -> tuple[str, ...]:
 
 class _Quoted(str):
     """Text that stays text, whatever its variables turn into."""
+
+
+class _Line(dict[str, Any]):
+    """A mapping that is written in braces."""
 
 
 def hosts_in_words(hosts: str | tuple[str, ...]) -> str:
@@ -146,10 +170,15 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
             document.pop(field.encode_name, None)
     head = f"# Run again with: {command}\n" if command else ""
     document = _plain(document, plan.variables)
+    document.pop("ops", None)
+    if plan.ops is not None:  # last, and one a line
+        ops = ({**to_builtins(op), "at": exact(op.at)} for op in plan.ops)
+        document["ops"] = [_Line(_plain(op, {})) for op in ops]
 
     class Dumper(yaml.SafeDumper):
         """Quotes what is to stay text."""
 
+    Dumper.add_representer(_Line, lambda to, op: to.represent_mapping(_MAP, op, flow_style=True))
     Dumper.add_representer(_Quoted, lambda to, text: to.represent_scalar(_TEXT, text, style="'"))
     flow = None if is_short else False
     return head + yaml.dump(

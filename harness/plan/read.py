@@ -24,6 +24,7 @@ from weaklink.harness.plan.model import (
     OPERATIONS,
     PROGRAM,
     SERVICES,
+    Listed,
     Logs,
     Named,
     Plan,
@@ -46,6 +47,7 @@ from weaklink.harness.remote import has_password, hidden, remote
 DRIVERS = ("sim", "live")
 HOSTS = ("local", "namespaces")  # or addresses
 ADDRESS = "ssh://user@host:22"
+_OP = "{at: 1s, client: 0, f: write, key: 1, value: 7}"
 EXPECTATIONS = ("valid", "unknown", "invalid")  # unknown is exit code 2 whatever was expected
 # More than any machine this runs on can do; a slip of the hand must not fill its memory.
 MOST_CLIENTS, MOST_NODES, MOST_RUNS = 10_000, 100, 1_000_000
@@ -436,6 +438,31 @@ def _mapping(inner: Reader, example: str) -> Reader:
     return read_mapping
 
 
+def _ops(tree: Tree) -> tuple[Listed, ...]:
+    """Operations, each with its time; earliest first, however they are written."""
+    if not isinstance(tree.value, list):
+        raise _Invalid(f"expected a list of entries such as {_OP}, got {kind(tree.value)}")
+    ops = _each({str(i): e for i, e in enumerate(tree.value)}, _op).values()
+    return tuple(sorted(ops, key=lambda op: op.at))
+
+
+def _op(tree: Tree) -> Listed:
+    readers: dict[str, Reader] = {
+        "at": _duration(),
+        "client": _whole(0),
+        "f": _text,
+        "key": Tree.plain,
+        "value": Tree.plain,
+        "node": _text,
+    }
+    if not isinstance(tree.value, dict):
+        raise _Invalid(f"expected a mapping such as {_OP}, got {kind(tree.value)}")
+    values = _fields(tree, readers)
+    if {*values} != {"at"} and (missing := sorted({"at", "client", "f"} - {*values})):
+        raise _Invalid(f"{missing[0]!r} is missing: expected a mapping such as {_OP}")
+    return Listed(**values)
+
+
 def _require(tree: Tree) -> Require:
     known = [field.name for field in fields(Require)]
 
@@ -459,18 +486,24 @@ def _logs(tree: Tree) -> Logs:
     }
     if not isinstance(tree.value, dict):
         raise _Invalid(f"expected a mapping such as {{never: [panic]}}, got {kind(tree.value)}")
+    values = _fields(tree, readers)
+    return Logs(**{"but" if key == "except" else key: value for key, value in values.items()})
+
+
+def _fields(tree: Tree, readers: Mapping[str, Reader]) -> dict[str, Any]:
+    """Read each entry of a mapping with the reader for its key."""
     values: dict[str, Any] = {}
     problems: list[_Invalid] = []
     for key, child in tree.value.items():
         try:
             if key not in readers:
                 raise _Invalid(f"unknown key; {nearest(key, set(readers))}")
-            values["but" if key == "except" else key] = readers[key](child)
+            values[key] = readers[key](child)
         except (_Invalid, ExceptionGroup) as error:
             problems += _inside(error, key, child)
     if problems:
         raise ExceptionGroup("mistakes", problems)
-    return Logs(**values)
+    return values
 
 
 def _patterns(tree: Tree) -> tuple[str, ...]:
@@ -594,6 +627,7 @@ READERS: dict[str, Reader] = {
     "time_limit": _duration(1),
     "concurrency": _concurrency,
     "rate": _rate,
+    "ops": _ops,
     "test_count": _whole(1, MOST_RUNS),
     "nodes": _whole(1, MOST_NODES),
     "hosts": _hosts,

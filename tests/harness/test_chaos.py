@@ -11,9 +11,15 @@ from typing import Any
 from xml.etree import ElementTree as xml
 
 import pytest
+from msgspec.structs import replace
 
+from weaklink.harness.build import load_plan
 from weaklink.harness.causes import morning
 from weaklink.harness.cli import main
+from weaklink.harness.clock import SECOND
+from weaklink.harness.commands import chaos
+from weaklink.harness.commands.attempt import attempt
+from weaklink.harness.outcome import RunResult
 
 PLAN = (
     "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 90\n"
@@ -76,6 +82,33 @@ def test_each_plan_is_run_before_a_failure_is_made_smaller(capsys: Output) -> No
     plans = ["split.yaml", "a.yaml", "b.yaml", "c.yaml"]
     assert main(["chaos", *plans, "--budget", "1.5s", "--junit", "c.xml"]) == 1
     assert len(xml.parse("c.xml").getroot().findall("testsuite")) == 4
+
+
+def test_shrinking_leaves_a_campaign_most_of_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each run fails in a new way, and shrinking takes all the time that it is given."""
+    now, taken, runs = [0.0], [], count()
+    first = attempt(load_plan(Path("split.yaml")), results=Path("results"), command="")
+
+    def do(results: Path, keep: str, piece: chaos.Run | chaos.Shrink) -> RunResult | None:
+        if isinstance(piece, chaos.Run):
+            now[0] += 3
+            return replace(first, failure=f"failure {next(runs)}")
+        taken.append(piece.limit / SECOND + 1)
+        now[0] += taken[-1]
+        return None
+
+    monkeypatch.setattr(chaos, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr(chaos, "_do", do)
+    assert main(["chaos", "split.yaml", "--budget", "90s", "--jobs", "1"]) == 1
+    assert len(taken) > 1 and taken[0] > 10 and sum(taken) <= 90 / 4 + 1
+
+
+def test_a_mended_example_without_a_verdict_is_no_new_failure() -> None:
+    assert main(["chaos", "split.yaml", "--budget", "1s"]) == 1
+    (failure,) = known().values()
+    Path("split.yaml").write_text(PLAN.replace("8s", "1s"))
+    (Path("results") / failure["examples"][0]["plan"]).write_text(PLAN + "ops: []")
+    assert main(["chaos", "split.yaml", "--budget", "2s"]) == 0
 
 
 def test_a_campaign_in_which_all_passes_has_its_page() -> None:

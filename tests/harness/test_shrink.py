@@ -3,22 +3,30 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from datetime import UTC, datetime
+from itertools import count
 from pathlib import Path
+from typing import Any
 
 import pytest
+import yaml
 from msgspec.structs import replace
 
+from weaklink.bugs.hunts import trial_of
 from weaklink.harness.build import load_plan
 from weaklink.harness.cli import main
-from weaklink.harness.clock import SECOND, duration
+from weaklink.harness.clock import SECOND
 from weaklink.harness.commands import shrink as command
-from weaklink.harness.commands.load import find
+from weaklink.harness.commands.attempt import attempt
+from weaklink.harness.contracts.checker import Result
+from weaklink.harness.error import PlanError
 from weaklink.harness.history import History
+from weaklink.harness.op import invoke
 from weaklink.harness.outcome import wrongs
-from weaklink.harness.plan.model import Named, Plan
+from weaklink.harness.plan.model import Named, Plan, dump_plan
 from weaklink.harness.run import run_plan
-from weaklink.harness.shrink import explicit, shrunk
+from weaklink.harness.shrink import Failed, _listed, explicit, shrunk
 from weaklink.harness.store import load_run
 
 FAULTS = [
@@ -73,48 +81,137 @@ def test_clients_see_the_same_again(tmp_path: Path) -> None:
     assert facts[0] == facts[1] and len(facts[0]) > 500
 
 
-def test_what_is_not_needed_goes() -> None:
-    """Shown by whatever kills n2, with two clients at least."""
-
-    def shows(plan: Plan) -> Plan | None:
-        kills = [f for f in plan.nemesis if f.name == "kill" and f.options["targets"] == ["n2"]]
-        is_reached = bool(kills) and duration(kills[0].options["at"]) < plan.time_limit
-        return plan if is_reached and plan.concurrency >= 2 and plan.nodes >= 2 else None
-
-    def fault(name: str, at: int, node: str) -> Named:
-        return Named(name, {"targets": [node], "at": f"{at}s", "for": "2s"})
-
-    faults = [fault("kill", 3, "n1"), fault("pause", 5, "n2"), fault("kill", 8, "n2")]
-    plan = Plan(
-        "x",
-        Named("raft", {"bug": "b", "snapshot_every": 5}),
-        Named("register", {"keys": 8, "read_share": 0.9, "read_mode": "any"}),
-        nemesis=(*faults, fault("kill", 11, "n3")),
-        time_limit=20 * SECOND,
-        nodes=5,
-        options={"latency": "1ms"},
+def first_run(plan: Plan) -> tuple[Failed, command._Tries]:
+    """A plan's run, which has to fail, and what tries other plans for the same failure."""
+    seen: list[tuple[History, Mapping[str, Result]]] = []
+    outcome = run_plan(
+        plan, results=None, started=datetime.now(UTC), on_checked=lambda *it: seen.append(it)
     )
-    small = shrunk(plan, History([]), shows, shows, lambda: True)
-    assert small.nemesis == (Named("kill", {"targets": ["n2"], "at": "1s", "for": "2s"}),)
-    assert (small.concurrency, small.nodes, small.options) == (2, 2, {})
-    assert small.workload.options == {"keys": 1, "read_mode": "any"}
-    assert small.system == plan.system  # the promise may rest on its options
-    assert small.time_limit < 2 * SECOND
+    wrong = wrongs(outcome.results)[0]
+    first = command._failed(plan, *seen[0], outcome.figures, wrong)
+    return first, command._Tries(wrong, first, longest=600)
+
+
+def history_of(plan: Plan) -> History:
+    seen: list[History] = []
+    run_plan(
+        plan, results=None, started=datetime.now(UTC), on_checked=lambda it, _: seen.append(it)
+    )
+    return seen[0]
+
+
+def planted(bug: str, workload: str) -> Plan:
+    """Leaders of Raft are cut off, and other faults come that the bug does not need."""
+    faults = [
+        {"fault": "partition", "targets": "leader", "at": "1s", "for": "1s", "every": "1500ms"},
+        {"fault": "packet", "targets": "n3", "delay": "2ms", "interval": "500ms"},
+    ]
+    plan: dict[str, Any] = {
+        "system": {"name": "raft", "bug": bug},
+        "workload": workload,
+        "nemesis": faults,
+    }
+    plan |= {"time_limit": "4s", "recovery": "1s", "rate": 80}
+    plans = (load_plan(plan | {"seed": seed}) for seed in range(20))
+    return next(plan for plan in plans if trial_of(plan, plan.seed, 0, 0).accused_by)
+
+
+@pytest.mark.parametrize(
+    ("bug", "workload"), [("reads-without-round", "cas-register"), ("txn-reads-apart", "bank")]
+)
+def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, workload: str) -> None:
+    """One workload's operations are spelled out, the other's are only times."""
+    first, tries = first_run(planted(bug, workload))
+    small = shrunk(first, tries, lambda: tries.count / 80)
+    assert first.faults > 4 and first.ops > 100
+    assert small.faults <= 1 and small.ops <= 20
+    plan = load_plan(yaml.safe_load(dump_plan(small.plan)))
+    assert plan.ops and bool(plan.ops[0].f) == (workload == "cas-register")
+    assert plan.system == first.plan.system  # the promise may rest on its options
+    assert plan.recovery == first.plan.recovery
+    again = tries.once(plan)
+    assert again and (again.faults, again.ops) == (small.faults, small.ops)
+    correct = run_plan(replace(plan, system=Named("raft")), results=None, started=datetime.now(UTC))
+    assert correct.exit == 0, correct.headline
+
+
+@pytest.mark.parametrize("workload", ["cas-register", "jepsen:counter"])
+def test_listed_operations_give_the_same_history(workload: str) -> None:
+    plan = {"system": "raft", "workload": workload, "nemesis": FAULTS, "rate": 50}
+    first = load_plan(plan | {"time_limit": "3s", "recovery": 0})
+    history = history_of(first)
+    listed = _listed(Failed(first, history, 0))
+    assert listed is not None
+    again = history_of(load_plan(yaml.safe_load(dump_plan(listed))))
+    before, after = (
+        [(op.time, op.process, op.type, op.f) for op in it if op.is_client and op.time < 3 * SECOND]
+        for it in (history, again)
+    )
+    assert before == after and len(before) > 100
+
+
+def test_a_busy_client_holds_up_no_other() -> None:
+    ops = [
+        {"at": "1s", "client": n, "f": "write", "key": 1, "value": v}
+        for v, n in enumerate((0, 0, 1))
+    ]
+    plan = {"system": "toy", "workload": "register", "time_limit": "2s", "ops": ops}
+    *asked, last = (call.invoke for call in history_of(load_plan(plan)).calls)
+    assert [(op.value, op.time == SECOND) for op in asked] == [(0, True), (2, True), (1, False)]
+    assert last.f == "read"  # the only final read
+
+
+@pytest.mark.parametrize(
+    ("workload", "op", "said"),
+    [
+        ("register", "{at: 1s, f: read}", "ops.0: 'client' is missing"),
+        ("register", "{at: soon}", "ops.0.at: "),
+        ("register", "{at: 1s, clint: 0}", "ops.0.clint: unknown key"),
+        ("register", "{at: 1s, client: 0, f: cas}", "'register' has no 'cas'"),
+        ("register", "{at: 1s, client: 10, f: read}", "takes a concurrency of 11"),
+        ("register", "{at: 1s, client: 0, f: read, node: n9}", "there is no node 'n9'"),
+        ("register", "{at: 1s}, {at: 2s, client: 0, f: read}", "some have none"),
+        ("jepsen:counter", "{at: 1s, client: 0, f: read}", "give only their times"),
+    ],
+)
+def test_wrong_operations_are_refused(workload: str, op: str, said: str) -> None:
+    with pytest.raises(PlanError, match=said):
+        load_plan({"system": "raft", "workload": workload}, [f"ops=[{op}]"])
+
+
+@pytest.mark.parametrize(("faults", "ops"), [(3, 1), (0, 11)])
+def test_more_faults_or_more_operations_are_no_gain(faults: int, ops: int) -> None:
+    """Though the run is much smaller in the other respect."""
+
+    def run(plan: Plan, faults: int, ops: int) -> Failed:
+        reads = [replace(invoke("read", process=n, time=n), index=n) for n in range(ops)]
+        return Failed(plan, History(reads), faults)
+
+    first, looks = run(load_plan({"system": "toy", "workload": "register"}), 2, 10), count()
+    assert shrunk(first, lambda plan: run(plan, faults, ops), lambda: next(looks) / 200) is first
 
 
 def test_a_run_that_hangs_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command, "run_plan", lambda *_, **__: time.sleep(600))
-    tries = command._Tries("", {}, 0, time.monotonic() + 600, longest=0.1, most_ops=1 << 30)
-    assert tries(load_plan({"system": "toy", "workload": "register"})) is None
+    plan = load_plan({"system": "toy", "workload": "register"})
+    assert command._Tries("", Failed(plan, History([]), 0), longest=0.1)(plan) is None
 
 
-def test_a_run_with_more_operations_than_the_first_is_no_gain() -> None:
-    plan = load_plan(find("toy-split-brain")[0], ["time_limit=10s", "expect={}"])
-    first = run_plan(plan, results=None, started=datetime.now(UTC))
-    wrong, end = wrongs(first.results)[0], time.monotonic() + 600
-    for most in (first.ops, first.ops - 1):
-        tries = command._Tries(wrong, {}, 0, end, longest=600, most_ops=most)
-        assert tries.shows(plan) == (most == first.ops)
+def test_the_plan_stays_where_the_last_run_is_larger(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], here: None
+) -> None:
+    """As may happen live, where no two runs are alike."""
+    monkeypatch.chdir(tmp_path)
+    assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0
+    monkeypatch.setattr(
+        command,
+        "attempt",
+        lambda plan, **how: attempt(replace(plan, ops=None, time_limit=15 * SECOND), **how),
+    )
+    assert main(["shrink", "latest", "--budget", "1ms"]) == 0
+    assert "the plan stays as it is" in capsys.readouterr().out
+    (folder,) = tmp_path.glob("results/toy-split-brain/2*")
+    assert not (folder / "shrunk.yaml").exists() and Path("results/latest").resolve() == folder
 
 
 def test_a_shrunk_run_fails_again(
