@@ -1,11 +1,11 @@
 """Does a search find planted bugs sooner if it varies the plans that brought something new?
 
-    python bench/guided.py raft:replaced-entries-return craq:cut-not-written [--seeds 10] [--most 100]
+    python bench/guided.py raft:replaced-entries-return [--seeds 10] [--most 100]
 
 Each bug is hunted from outside, from several first seeds, in two ways. *Afresh* is `weaklink
-explore`. *Varied* keeps each plan that met a new situation (harness.situations), and every other run
-is one of those with a small change (as in Mallory: Meng and others, CCS 2023). The table has the
-median of the runs until the bug showed. docs/why/search.md says what came of it.
+explore`. *Varied* keeps each plan that met a new situation (harness.situations), and every other
+run is one of those with a small change (as in Mallory: Meng and others, CCS 2023). The table has
+the median of the runs until the bug showed. docs/why/search.md says what came of it.
 """
 
 from __future__ import annotations

@@ -87,8 +87,10 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
     if plan.concurrency % load.pipeline:
         what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
         yield "concurrency", what
-    if plan.witnesses and not load.is_loose:
-        what = "'s clients cannot be moved: each has steps of its own, or `readers`"
+    if plan.witnesses and any(op.f for op in plan.ops or ()):
+        yield "witnesses", "`ops` says already who asks what, and where"
+    elif plan.witnesses and not load.movable:
+        what = "'s clients cannot be moved: each has steps of its own"
         yield "witnesses", f"the workload {plan.workload.name}{what}"
     elif len(plan.witnesses) >= plan.concurrency:
         what = f"they are {len(plan.witnesses)} of the {plan.concurrency} clients in `concurrency`"
@@ -98,6 +100,25 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
     if plan.stop_on and not any(hasattr(judge, "online") for judge in load.checkers.values()):
         what = f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
         yield "stop_on", what
+    yield from _of_ops(plan, load, system)
+
+
+def _of_ops(plan: Plan, load: Workload, system: System | None) -> Mistakes:
+    """Mistakes in the operations that a plan spells out."""
+    ops, fs = [op for op in plan.ops or () if op.f], load.asks or load.needs
+    if ops and not load.listable:
+        what = f"the workload {plan.workload.name!r} makes its operations itself"
+        yield "ops", f"{what}: give only their times, such as {{at: 1s}}"
+        return
+    if ops and len(ops) < len(plan.ops or ()):
+        yield "ops", "some entries have an `f`, and some have none"
+    for f in sorted({op.f for op in ops} - fs):
+        yield "ops", f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
+    if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
+        yield "ops", f"client {last} takes a concurrency of {last + 1}: they count from 0"
+    known = everyone(system) if system else ()
+    for node in sorted({op.node for op in ops} - {"", *known}) if known else ():
+        yield "ops", f"there is no node {node!r}: {nearest(node, known)}"
 
 
 def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:

@@ -34,8 +34,8 @@ BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
 OFTEN = ("partition", "partition", "kill", "member")  # drawn more often than others
 MOVED = frozenset({*KINDS, "member", "move"})  # a plan's own faults that may get another schedule
-# A run STAYS what its plan was made for, or is CROSSED with the cluster and faults of another, or has
-# one node ISOLATED while all else is well, or has faults of all kinds MIXED.
+# A run STAYS what its plan was made for, or is CROSSED with the cluster and faults of another, or
+# has one node ISOLATED while all else is well, or has faults of all kinds MIXED.
 STAYS, CROSSED, ISOLATED, MIXED = "stays", "crossed", "isolated", "mixed"
 WAYS = (CROSSED, CROSSED, ISOLATED, ISOLATED, ISOLATED, MIXED, MIXED, MIXED)
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
@@ -203,7 +203,7 @@ def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     same at every node."""
     database = foreign(build.system_of(plan))
     readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
-    if plan.witnesses or (database and database.slow_clients):
+    if plan.witnesses or plan.ops or (database and database.slow_clients):
         return plan
     more = Witnesses(readers if database is None or database.reads_anywhere else 0, writers)
     return replace(plan, witnesses=more, concurrency=plan.concurrency + len(more))
@@ -236,7 +236,7 @@ def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     load = build.workload(plan)
     alike = [p for p in plans if build.workload(p).checkers.keys() == load.checkers.keys()]
     for name in sorted({name for other in plans for name in other.system.options}):
-        if rng.random() < 0.5:
+        if rng.random() < 0.7:
             has_it = name in plan.system.options or name in load.system_options
             given = [other.system.options.get(name) for other in (alike if has_it else plans)]
             value = rng.choice([*{repr(value): value for value in given}.values()])
@@ -269,13 +269,14 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     slowest = {"latency": shortest / 4, "fsync": shortest / plan.concurrency}
     drawn = {
         **({} if is_own(plan.system.name) else clocks),
+        "check_every": 20,
         **{
             name: exact(round(between(rng, 50, min(most, 10_000))) * US)
             for name, most in slowest.items()
         },
     }
     chosen = {name: it for name, it in drawn.items() if name == "skew" or rng.random() < 0.5}
-    return replace(plan, options={**plan.options, **chosen, "check_every": 20})
+    return replace(plan, options={**plan.options, **chosen})
 
 
 def _with_option(plan: Plan, name: str, value: Any) -> Plan:

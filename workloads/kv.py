@@ -126,11 +126,12 @@ def kv(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         keys=len(keys),
         needs=needs if shares.cas else needs - {"cas"},
         generator=ops,
-        is_loose="readers" not in options,
+        movable=True,
         final=gen.retry(finals, TRIES, TRY_AGAIN),
         checkers=_checkers(options),
         system_options={name: options[name] for name in MODE if name in options},
         roles=roles,
+        listable=True,
     )
 
 

@@ -130,7 +130,7 @@ def _workload(
         name=name,
         needs=frozenset({"read", "write", "cas"} if cas else {"read", "write"}),
         generator=ops,
-        is_loose="readers" not in options,
+        movable=True,
         final=gen.retry(
             [invoke("read", key=key, node=node) for key, node in reads_of_every_key(keys, nodes)],
             TRIES,
@@ -140,6 +140,7 @@ def _workload(
         system_options=_read_mode(options),
         roles=roles,
         keys=len(keys),
+        listable=True,
     )
 
 

@@ -33,8 +33,9 @@ class Workload(Struct, frozen=True):
     a plan's `require` wants to see some (empty: all of `needs`). A system that supports all of
     `own` does them itself, without `wrap`. `roles` are those of nodes that its clients turn to;
     `keys` is how many it uses, `rate` how many operations a second there are where a plan does not
-    say. In one that `is_loose`, any client may do any operation at any node, and no operation needs
-    an earlier one: so a plan may have witnesses.
+    say. It is `listable` if its checkers are right about any list of its operations, in any order
+    and without the final reads: then a plan's `ops` may spell them out. It is `movable` if any
+    client may be handed any operation that it makes, at any node: then a plan may have witnesses.
     """
 
     name: str
@@ -50,7 +51,8 @@ class Workload(Struct, frozen=True):
     roles: frozenset[str] = frozenset()
     keys: int = 1
     rate: float = 0.0
-    is_loose: bool = False
+    listable: bool = False
+    movable: bool = False
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """The workload as a system that supports these operations is to do it."""

@@ -57,6 +57,7 @@ from weaklink.harness.generator.threads import (
     sequential,
 )
 from weaklink.harness.generator.timing import (
+    at_times,
     bursts,
     cycle_times,
     delay,
@@ -65,6 +66,7 @@ from weaklink.harness.generator.timing import (
     stoppable,
     synchronize,
     time_limit,
+    timetable,
     until,
     when,
 )
@@ -97,6 +99,7 @@ __all__ = [
     "Step",
     "Stream",
     "any",
+    "at_times",
     "bursts",
     "check_op",
     "clients",
@@ -132,6 +135,7 @@ __all__ = [
     "synchronize",
     "then",
     "time_limit",
+    "timetable",
     "trace",
     "until",
     "until_ok",
