@@ -79,6 +79,7 @@ def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload
             generator=gen.lift(next_op),
             final=gen.retry([invoke("read", key=key) for key in keys], TRIES, TRY_AGAIN),
             checkers={checker.name: checker},
+            listable=True,
             wrap=Clients(Ledger, rules),
             asks=frozenset({rules.adds, "read"}),
             keys=len(keys),

@@ -273,9 +273,7 @@ class _Tries:
     def __call__(self, plan: Plan) -> Failed | None:
         """The plan's run, if it shows the failure. Live, two of three runs have to: one may be
         luck."""
-        if self._is_in_vain(plan):
-            return None
-        run = self.once(plan)
+        run = self._hastily(plan) if self._is_early() else self.once(plan)
         if run and plan.driver == "live":
             run = self.once(plan) or self.once(plan)
         if run is None or run.faults > self._first.faults or run.ops > self._first.ops:
@@ -283,15 +281,19 @@ class _Tries:
         self.best = min(run, self.best, key=lambda run: run.size)
         return run
 
-    def _is_in_vain(self, plan: Plan) -> bool:
-        """Whether the failure is missing from the run without its recovery, which may well be the
-        longest part. This is only asked where the failure comes before that."""
+    def _is_early(self) -> bool:
+        """Whether simulated cores show the failure before their recovery begins."""
         best = self.best
         is_early = best.until is not None and best.until <= best.plan.time_limit
-        if not is_early or build.has_processes(best.plan, build.system_of(best.plan)):
-            return False
-        hasty = replace(plan, recovery=0, options={**plan.options, "settle": 0})
-        return self.once(hasty) is None
+        return is_early and not build.has_processes(best.plan, build.system_of(best.plan))
+
+    def _hastily(self, plan: Plan) -> Failed | None:
+        """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant
+        stops it before that, it is the whole run."""
+        run = self.once(replace(plan, recovery=0, options={**plan.options, "settle": 0}))
+        if run and _is_of(self._wrong, "invariants") and (run.until or 0) < plan.time_limit:
+            return replace(run, plan=plan)
+        return run and self.once(plan)
 
     def once(self, plan: Plan) -> Failed | None:
         """Run the plan once; no file of the run is kept."""

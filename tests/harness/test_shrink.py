@@ -135,7 +135,7 @@ def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, worklo
     assert correct.exit == 0, correct.headline
 
 
-@pytest.mark.parametrize("workload", ["cas-register", "jepsen:counter"])
+@pytest.mark.parametrize("workload", ["cas-register", "bank"])
 def test_listed_operations_give_the_same_history(workload: str) -> None:
     plan = {"system": "raft", "workload": workload, "nemesis": FAULTS, "rate": 50}
     first = load_plan(plan | {"time_limit": "3s", "recovery": 0})
@@ -171,7 +171,7 @@ def test_a_busy_client_holds_up_no_other() -> None:
         ("register", "{at: 1s, client: 10, f: read}", "takes a concurrency of 11"),
         ("register", "{at: 1s, client: 0, f: read, node: n9}", "there is no node 'n9'"),
         ("register", "{at: 1s}, {at: 2s, client: 0, f: read}", "some have none"),
-        ("jepsen:counter", "{at: 1s, client: 0, f: read}", "give only their times"),
+        ("bank", "{at: 1s, client: 0, f: read}", "give only their times"),
     ],
 )
 def test_wrong_operations_are_refused(workload: str, op: str, said: str) -> None:
