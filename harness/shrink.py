@@ -98,7 +98,7 @@ def shrunk(first: Failed, shows: Shows, spent: Callable[[], float]) -> Failed:
     search = _Search(replace(first, plan=plan), shows, spent)
     start = search.best
     timed = replace(plan, nemesis=explicit(plan, first.history))
-    search.first_of(_ended(replace(start, plan=timed), SLACK), timed)
+    search.first_of(*(_ended(replace(start, plan=timed), slack) for slack in (SLACK, 0)), timed)
     if search.best.plan.ops is None:
         search.go((_later, _shorter, _steadier), FOR_TIME, _is_short)
     search.list_ops()
@@ -146,7 +146,7 @@ class _Search:
     def go(self, ways: Sequence[Way], until: float, is_done: Callable[[Failed], bool]) -> None:
         """Let the ways take turns until that share of the time is spent, or until each has missed
         many times in a row: the more, the larger the run still is."""
-        misses = dict.fromkeys(ways, 0)
+        misses = {way: 8 * (way is _plainer) for way in ways}  # which is cheaper on a small run
         while self._spent() < until and not is_done(self.best):
             way = min(ways, key=misses.__getitem__)
             if misses[way] >= min(200, self.best.size // 2):
