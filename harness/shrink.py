@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from weaklink.harness import build
 from weaklink.harness.clock import MS, SECOND, US, Nanos, duration
 from weaklink.harness.contracts.checker import Result
+from weaklink.harness.edges import thresholds
 from weaklink.harness.explore import STEADY, VARIED, takes_any_nodes
 from weaklink.harness.fault_interval import LEADING
 from weaklink.harness.history import History
@@ -108,11 +109,13 @@ def shrunk(first: Failed, shows: Shows, spent: Callable[[], float]) -> Failed:
     timed = replace(plan, nemesis=explicit(plan, first.history))
     search.first_of(*(_ended(replace(start, plan=timed), slack) for slack in (SLACK, 0)), timed)
     if search.best.plan.ops is None:
-        search.go((_later, _shorter, _steadier), FOR_TIME, _is_short)
+        search.go((_later, _lower, _shorter, _steadier), FOR_TIME, _is_short)
     search.list_ops()
     faults = (_Fewer("nemesis", _odds_of_faults), _joined)
     search.go(faults, FOR_FAULTS, lambda run: run.faults <= 1)
-    ways = (_Fewer("ops", _odds_of_ops), *faults, _shorter, _later, _slower, _steadier, _plainer)
+    ways: tuple[Way, ...]
+    ways = (_Fewer("ops", _odds_of_ops), *faults, _shorter, _later, _lower, _slower)
+    ways += (_steadier, _plainer)
     if search.best.ops > MOST_OPS:
         search.go(ways, 1, lambda run: run.ops <= MOST_OPS)
         search.list_ops()
@@ -166,7 +169,8 @@ class _Search:
 
 
 def _is_short(run: Failed) -> bool:
-    return run.plan.time_limit <= 2 * SECOND and _steady(run.plan) == run.plan
+    plan = run.plan
+    return plan.time_limit <= 2 * SECOND and _steady(plan) == plan and not _reached(run)
 
 
 def _by_other_chance(plan: Plan, rng: Random) -> Plan:
@@ -286,7 +290,25 @@ def _later(run: Failed, misses: int, rng: Random) -> Plan | None:
     ops = plan.ops and tuple(op for i, op in enumerate(plan.ops) if op.at >= gone or i in kept)
     later = _shifted(replace(plan, nemesis=faults, ops=ops), -gone, QUIET // 2)
     later = _steady(_rounded(replace(later, time_limit=plan.time_limit - gone)))
-    return _with_more_copies(later) if rng.random() < 0.5 else later
+    lower = {**plan.tune, **thresholds(_reached(run), rng)}
+    return replace(_with_more_copies(later), tune=lower) if rng.random() < 0.6 else later
+
+
+def _lower(run: Failed, misses: int, rng: Random) -> Plan | None:
+    """With lower thresholds, so that fewer operations lead to a snapshot; and so with fewer."""
+    plan, lower = run.plan, thresholds(_reached(run), rng)
+    if not lower:
+        return None
+    ops, core = plan.ops, _core(run)
+    ops = ops and tuple(op for i, op in enumerate(ops) if i in core or rng.random() < 0.4)
+    return _steady(replace(plan, tune={**plan.tune, **lower}, ops=ops))
+
+
+def _reached(run: Failed) -> dict[str, int]:
+    """The system's thresholds that can be lower, and that the run may have reached."""
+    settings = {**build.settings_of(run.plan), **run.plan.tune}
+    counts = {name: it for name, it in settings.items() if isinstance(it, int) and it < 2 * run.ops}
+    return {name: counts[name] for name in thresholds(counts, Random(0))}
 
 
 class _Fewer:

@@ -67,7 +67,9 @@ class Witnessed(Struct, frozen=True):
         inner = self.inner.update(ctx, event) if self.inner.hears else self.inner
         then = self if inner is self.inner else replace(self, inner=inner)
         report = event.value
-        if event.process != NEMESIS or not isinstance(report, dict) or "state" not in report:
+        if event.process != NEMESIS or not isinstance(report, dict):
+            return then
+        if report.get("state") not in ("installed", "healed"):  # a smaller plan has no skipped ones
             return then
         package = str(report.get("package") or report.get("fault"))
         hit = {name: nodes for name, nodes in self.hit.items() if name != package}
