@@ -150,11 +150,13 @@ def test_listed_operations_give_the_same_history(workload: str) -> None:
     assert before == after and len(before) > 100
 
 
+@pytest.mark.real
+@pytest.mark.ci
 def test_a_lower_threshold_takes_fewer_operations() -> None:
-    """No snapshot is taken before 60 writes, unless the setting changes."""
-    system = {"name": "raft", "bug": "snapshot-shares-window", "snapshot_every": 60}
-    kill = {"fault": "kill", "targets": "follower", "at": "1500ms", "for": "50ms", "every": "300ms"}
-    plan = {"system": system, "workload": "register", "nemesis": [kill], "rate": 150}
+    """No snapshot is taken before 60 entries, unless the setting changes."""
+    system = {"name": "raft", "bug": "image-forgets-vote", "snapshot_every": 60}
+    kill = {"fault": "kill", "targets": "all", "at": "1500ms", "for": "50ms", "every": "700ms"}
+    plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
     first, tries = first_run(load_plan(plan | {"time_limit": "3s", "recovery": "1s"}))
     small = shrunk(first, tries, lambda: tries.count / 80)
     assert small.plan.tune["snapshot_every"] < 60 and small.ops < 40
