@@ -327,6 +327,7 @@ class _Faults:
         self._times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
         self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every
         self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))
+        self._one = self._focus if len(getattr(built, "services", ())) > 1 else "one"
         self._known = [fault for other in plans for fault in other.nemesis if not _is_bound(fault)]
         self._usual = (*KINDS, "replace") if REPLACE in built.supports else KINDS
         kinds = {*self._usual, *(fault.name for fault in self._known)}.difference(unpromised(plan))
@@ -350,8 +351,9 @@ class _Faults:
         rng, built = self._rng, self._built
         leading = sorted(built.roles & {*LEADING})
         kind = "pause" if "pause" in self._kinds and rng.random() < 0.15 else "partition"
-        one = self._focus if len(getattr(built, "services", ())) > 1 else "one"
-        targets = rng.choice([one, *leading, *leading, *(["one-way"] * (kind == "partition"))])
+        targets = rng.choice(
+            [self._one, *leading, *leading, *(["one-way"] * (kind == "partition"))]
+        )
         low, high = self._lasts
         failover = max([low, *(time / MS for time in self._times if time / MS <= high / 3)])
         lasts, rests = (max(failover, high / 10) * rng.uniform(*by) for by in ((1.2, 3), (0.5, 2)))
@@ -359,10 +361,10 @@ class _Faults:
         return Named(kind, {"targets": targets, **times})
 
     def ambush(self) -> Named:
-        """A node is killed for a short while, at a moment of its own or of another's."""
+        """A node is killed at a moment of its own or of another's."""
         kind = "kill" if "kill" in self._kinds else "partition"
-        lasts = between(self._rng, self._lasts[0], 10 * self._lasts[0])
-        return Named(kind, {"targets": self._focus, **self._at_a_moment(lasts)})
+        lasts = self._span(*self._lasts)
+        return Named(kind, {"targets": self._one, **self._at_a_moment(lasts)})
 
     def copies(self) -> Named:
         """Some of all messages come again, perhaps when much has changed. This hinders nobody, so
@@ -441,7 +443,7 @@ class _Faults:
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)
         )
-        there = {"targets": THAT_NODE} if rng.random() < 0.7 else {}
+        there = {"targets": THAT_NODE} if rng.random() < 0.6 else {}
         gaps = {"interval": _ms(lasts * between(rng, 0.3, 3))} if rng.random() < 0.5 else {}
         when = {"when": rng.choice(moments_of(built)), "after": exact(after)}
         return {**when, "for": _ms(lasts), **there, **gaps}

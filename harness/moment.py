@@ -100,7 +100,7 @@ def why_never(moment: str, system: System) -> str:
 def moments_of(built: System) -> list[Any]:
     """The values for `when` that are worth drawing for this system. Some come several times, so
     that a few roles are drawn as often as many types of messages."""
-    kinds: list[Sequence[Any]] = [sorted({*_changing(built), *getattr(built, "states", ())})]
+    kinds: list[Sequence[Any]] = [sorted(_changing(built)), sorted(getattr(built, "states", ()))]
     if _has_cores(built):
         names = _names(built)
         if "add-node" in built.supports:

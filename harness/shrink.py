@@ -394,8 +394,8 @@ def _plainer(run: Failed, misses: int, rng: Random) -> Plan | None:
 
 def _plain(plan: Plan) -> Iterable[Plan]:
     """Times in whole ms, fewer clients and nodes, and settings, links, disks and readers as they
-    are by themselves. What else the plan gives to system and workload stays: the promise may rest on
-    it."""
+    are by themselves. What else the plan gives to system and workload stays: the promise may rest
+    on it."""
     load = plan.workload
     varied = sorted(load.options.keys() & VARIED - {"keys"})
     yield _rounded(plan)

@@ -170,7 +170,10 @@ def trial_of(plan: Plan, seed: int, which: int, number: int) -> Trial:
         results=None,
         started=datetime.now().astimezone(),
     )
-    return replace(_judged(trial, outcome), cpu_s=round(time.process_time() - begun, 3))
+    trial = _judged(trial, outcome)
+    if trial.accused_by == "invariants" and plan.options.get("invariants") is False:
+        trial = replace(trial, accused_by="nodes")  # one ended, and so it is called for processes
+    return replace(trial, cpu_s=round(time.process_time() - begun, 3))
 
 
 def _judged(trial: Trial, outcome: RunResult) -> Trial:
@@ -183,8 +186,6 @@ def _judged(trial: Trial, outcome: RunResult) -> Trial:
     if wrong:  # a broken invariant ends the run: what others say of its end follows from that
         name, judgement = next((w for w in wrong if w[0] == "invariants"), wrong[0])
         cause = judgement.cause or f"{name} {judgement.verdict}, expected {judgement.expected}"
-        if name == "invariants" and " ended by itself with " in cause:
-            name = "nodes"  # as it is called where they are processes
         is_ours = " in weaklink.bugs." in cause
         assert not is_ours, f"a mistake in what is planted, and no catch: {cause}"
     ok = outcome.results["stats"].data.get("ok", 0) if "stats" in outcome.results else 0
