@@ -80,6 +80,7 @@ def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload
             movable=True,
             final=gen.retry([invoke("read", key=key) for key in keys], TRIES, TRY_AGAIN),
             checkers={checker.name: checker},
+            listable=True,
             wrap=Clients(Ledger, rules),
             asks=frozenset({rules.adds, "read"}),
             keys=len(keys),
