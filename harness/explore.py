@@ -247,7 +247,7 @@ def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _keys(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    return _with_option(plan, "keys", rng.choice((1, 1, 2, 6, 20)))
+    return _with_option(plan, "keys", rng.choice((1, 2, 6, 20)))
 
 
 def _reads(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -296,7 +296,7 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
     (0.5, _clients, False),
     (0.5, _crowd, True),
     (0.5, _burst, False),
-    (0.5, _keys, False),
+    (0.6, _keys, False),
     (0.3, _reads, False),
     (0.3, _spread, True),
     (0.6, _witnesses, False),
@@ -356,7 +356,7 @@ class _Faults:
         )
         low, high = self._lasts
         failover = max([low, *(time / MS for time in self._times if time / MS <= high / 3)])
-        lasts, rests = (max(failover, high / 10) * rng.uniform(*by) for by in ((1.2, 3), (0.5, 2)))
+        lasts, rests = (max(failover, high / 10) * rng.uniform(*by) for by in ((1.2, 4), (0.5, 2)))
         times = {"at": _ms(rests + low), "for": _ms(lasts), "every": _ms(lasts + rests)}
         return Named(kind, {"targets": targets, **times})
 

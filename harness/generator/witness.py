@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS
+from weaklink.harness.clock import MS, Nanos
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.generator.contract import (
     Context,
@@ -26,6 +26,8 @@ from weaklink.harness.generator.contract import (
 )
 from weaklink.harness.op import INVOKE, NEMESIS, Op
 
+GAP = 15 * MS  # before the next write, for each that waits: so some are left when others took over
+
 
 class Witnessed(Struct, frozen=True):
     """Hands some of the clients' ops to the threads in the masks `readers` and `writers`. `hit` are
@@ -38,17 +40,23 @@ class Witnessed(Struct, frozen=True):
     is_read: Callable[[Op], bool]
     hit: Mapping[str, tuple[NodeId, ...]] = {}
     at: tuple[NodeId, ...] = ()
+    wrote: Nanos = 0  # when the last writer began
 
     hears = True
 
     def op(self, ctx: Context) -> Step:
         witnesses = self.readers | self.writers
-        step = self.inner.op(ctx if self.at else replace(ctx, free=ctx.free & ~witnesses))
+        due = self.wrote + GAP * (self.writers & ~ctx.free).bit_count()
+        resting = witnesses if not self.at else self.writers if ctx.time < due else 0
+        ctx = replace(ctx, free=ctx.free & ~resting) if resting else ctx
+        step = self.inner.op(ctx)
         if step is None:
             return None
         what, inner = step
         then = self if inner is self.inner else replace(self, inner=inner)
-        if not isinstance(what, Op) or what.type != INVOKE:
+        if isinstance(what, Pending):
+            return Pending(min(what.at, due)) if ctx.time < due else what, then
+        if what.type != INVOKE:
             return what, then
         bit = ctx.bit(what.process)
         if not witnesses >> bit & 1:
@@ -59,6 +67,8 @@ class Witnessed(Struct, frozen=True):
             if not free:  # nobody can do it, and nothing waits for it
                 return Pending(ctx.time + MS), then
             bit = free[ctx.spread(len(free))]
+        if self.writers >> bit & 1:
+            then = replace(then, wrote=ctx.time)
         is_free_to_go = fit >> bit & 1 and what.node is UNSET
         node = self.at[bit % len(self.at)] if is_free_to_go else what.node
         return replace(what, process=ctx.processes[bit], node=node), then

@@ -51,7 +51,7 @@ def test_they_rest_until_a_fault_and_then_stay_where_it_was() -> None:
 
 
 def test_writes_go_out_while_others_wait() -> None:
-    unanswered = [op for op in asked() if op.f == "write" and SECOND < op.time < 1250 * MS]
+    unanswered = [op for op in asked() if op.f == "write" and SECOND < op.time < 1500 * MS]
     assert len([op for op in unanswered if op.node == "n2"]) >= 5
 
 
