@@ -4,6 +4,8 @@ BIN := .venv/bin
 TESTS := $(BIN)/pytest -q -n auto --maxprocesses 8 --dist loadgroup
 BUDGET ?= 30m
 ONLY ?= real
+# These take hours, so `make bench` leaves them out.
+HUNTS := bench/guided.py bench/shrinking.py
 # Some machines forbid this for every program: then each of hundreds of processes compiles all it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
@@ -25,7 +27,7 @@ check: .venv/ready-dev
 	$(TESTS) -m "not live"
 
 bench: .venv/ready-dev
-	@for b in $(wildcard bench/*.py); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+	@for b in $(filter-out $(HUNTS),$(wildcard bench/*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
 night: .venv/ready-dev
 	@$(TESTS) --night $(BUDGET) --basetemp results/night -o tmp_path_retention_policy=failed
