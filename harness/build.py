@@ -386,10 +386,28 @@ def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
 
 def settings_of(plan: Plan) -> dict[str, Value]:
     """The settings of a plan's system, without its `tune` and what its workload asks for. A system
-    of the user's own is imported."""
+    of the user's own is imported. A name that comes from a variable is left out: it may be part of
+    a secret."""
+    from weaklink.harness.plan.tree import values_in
+    from weaklink.harness.secrecy import SHORTEST
+
     found = settings(plan.system.name, plan.system.options, partial(_defaults, plan))
     asked = workload(plan).system_options
-    return {name: value for name, value in found.items() if name not in asked}
+    hidden = [
+        value
+        for (_, text), written in plan.variables.items()
+        for _, value in values_in(text, written)
+        if value not in written and not value.isdigit()
+    ]
+
+    def is_hidden(own: str) -> bool:
+        return any(own in it or (len(it) >= SHORTEST and it in own) for it in hidden)
+
+    return {
+        name: value
+        for name, value in found.items()
+        if name not in asked and not is_hidden(name.rpartition(" ")[2])
+    }
 
 
 def _defaults(plan: Plan, name: str) -> Mapping[str, Any]:

@@ -27,7 +27,7 @@ from weaklink.harness.contracts.system import System, everyone, is_own, short_na
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.error import UserError, nearest
 from weaklink.harness.moment import moments, why_never
-from weaklink.harness.plan.model import Named, Plan
+from weaklink.harness.plan.model import OPERATIONS, Listed, Named, Plan, exact
 from weaklink.harness.promise import PYTHON, Promise
 
 Mistakes = Iterator[tuple[str, str]]
@@ -114,11 +114,31 @@ def _of_ops(plan: Plan, load: Workload, system: System | None) -> Mistakes:
         yield "ops", "some entries have an `f`, and some have none"
     for f in sorted({op.f for op in ops} - fs):
         yield "ops", f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
+    is_ours = not is_own(plan.workload.name) and plan.workload.name != OPERATIONS
+    for op in ops if is_ours else ():
+        if what := _misshapen(op):
+            yield "ops", f"the {op.f} at {exact(op.at)}: {what}"
     if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
         yield "ops", f"client {last} takes a concurrency of {last + 1}: they count from 0"
     known = everyone(system) if system else ()
     for node in sorted({op.node for op in ops} - {"", *known}) if known else ():
         yield "ops", f"there is no node {node!r}: {nearest(node, known)}"
+
+
+def _misshapen(op: Listed) -> str:
+    """Why no client could ask this. A node that breaks on it would get the blame."""
+
+    def is_list(value: object, length: int) -> bool:
+        return isinstance(value, list | tuple) and len(value) == length
+
+    if isinstance(op.key, list | dict):
+        return f"key: expected a number or a text, got {op.key!r}"
+    if op.f == "cas" and not is_list(op.value, 2):
+        return f"value: expected [old, new], got {op.value!r}"
+    steps = op.value if isinstance(op.value, list | tuple) else [None]
+    if op.f == "txn" and not all(is_list(step, 3) for step in steps):
+        return f"value: expected steps such as [[r, 1, null]], got {op.value!r}"
+    return ""
 
 
 def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:

@@ -16,6 +16,7 @@ PATIENCE = 10 * SECOND  # a system may still be electing its first leader
 ODD_PATIENCE = 5 * SECOND  # answers that nobody can read will hardly get better
 # Codes of a system that does not do its part, though it has certainly done nothing.
 HINDERED = frozenset(("unavailable", "not-leader", "refused", "unsupported"))
+NEVER_WORKED = "has ever worked"
 
 
 class DeadEnd:
@@ -53,7 +54,7 @@ class DeadEnd:
             if is_hopeless and now - self._calm >= patience:
                 often = f"all {total}" if count == total else f"{count} of {total}"
                 what = f"{often} failed like this: {self._samples[f, code]}"
-                raise WorldError(f"no {f!r} has ever worked; {what}")
+                raise WorldError(f"no {f!r} {NEVER_WORKED}; {what}")
 
     def _hear(self, op: Op, now: Nanos) -> None:
         kind = kind_of(op.f)

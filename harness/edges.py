@@ -6,10 +6,11 @@ never taken in a short run. A lease of exactly six pings always ends on a ping.
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from math import exp, log
+from math import exp, inf, log
 from pathlib import Path, PurePath
 from random import Random
 from typing import Any
@@ -18,7 +19,7 @@ from weaklink.harness.clock import MS, SECOND, Nanos
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.error import UserError
 from weaklink.harness.plan.model import Plan
-from weaklink.harness.settings import SCRIPTS, Value, is_threshold, time_of, times_in
+from weaklink.harness.settings import SCRIPTS, Value, is_in_ms, is_threshold, time_of, times_in
 from weaklink.harness.store import contents
 
 Settings = Mapping[str, Value]
@@ -36,23 +37,30 @@ def drawable(settings: Settings) -> list[str]:
 
 
 def thresholds(settings: Settings, rng: Random) -> dict[str, Value]:
-    """Values with which housekeeping is done all the time.
+    """Values with which housekeeping is done all the time. Two that were equal stay equal, and
+    the smaller of two does not become the larger.
 
     >>> thresholds({"snapshot_every": 10_000, "quorum": 2, "compact": 1}, Random(1))
     {'snapshot_every': 2}
     """
     drawn: dict[str, Value] = {}
-    for name, value in settings.items():
-        if is_threshold(name) and isinstance(value, str) and time_of(name, value) > 2 * SECOND:
-            drawn[name] = "1s"
-        elif is_threshold(name) and isinstance(value, int) and value >= SELDOM:
-            drawn[name] = rng.choice([few for few in FEW if few < value])
-    return drawn
+    counts: dict[str, int] = {}
+    for name, value in ((name, it) for name, it in settings.items() if is_threshold(name)):
+        time = time_of(name, value)
+        if isinstance(value, str) or is_in_ms(name) or time == value:  # surely a time
+            if time > 2 * SECOND:
+                drawn[name] = "1s" if isinstance(value, str) else 1000 if time > value else SECOND
+        elif isinstance(value, int) and value >= SELDOM:
+            counts[name] = value
+    usual = sorted({*counts.values()})
+    lower = sorted(rng.choice([few for few in FEW if few < value]) for value in usual)
+    return drawn | {name: lower[usual.index(value)] for name, value in counts.items()}
 
 
 def times(settings: Settings, rng: Random) -> dict[str, Value]:
     """Times that are no multiples of one another. Each grows a little, and a longer one by a larger
-    share, so no margin between two of them gets smaller.
+    share, so no margin between two of them gets smaller. One that is close below a time that cannot
+    grow stays as it is.
 
     >>> times({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
     {'--lease-ms': 616}
@@ -61,7 +69,14 @@ def times(settings: Settings, rng: Random) -> dict[str, Value]:
     order, most = sorted({*own.values()}), NUDGE * rng.uniform(0.3, 1)
     shares = {name: most * order.index(time) / max(1, len(order) - 1) for name, time in own.items()}
     drawn = {name: _scaled(settings[name], 1 + share) for name, share in shares.items()}
-    return {name: value for name, value in drawn.items() if value != settings[name]}
+    grown: dict[str, Value] = {}
+    stuck = inf  # the shortest time so far that cannot be written a little longer, such as "2s"
+    for name in sorted(own, key=lambda name: (-own[name], drawn[name] != settings[name])):
+        if drawn[name] == settings[name] or own[name] * (1 + 5 * NUDGE) > stuck:
+            stuck = own[name]
+        else:
+            grown[name] = drawn[name]
+    return {name: grown[name] for name in own if name in grown}
 
 
 def other_times(settings: Settings, rng: Random) -> dict[str, Value]:
@@ -102,8 +117,8 @@ def _times(settings: Settings) -> dict[str, Nanos]:
 def _scaled(value: Value, by: float) -> Value:
     """Written as it was, since a program may read nothing else."""
     if isinstance(value, str):
-        return f"{round(float(value[:-2]) * by)}ms" if value.endswith("ms") else value
-    return round(value * by) if isinstance(value, int) else round(value * by, 4)
+        return f"{round(float(value[:-2]) * by)}ms" if re.fullmatch(r"\d+ms", value) else value
+    return round(value * by) if isinstance(value, int) else max(value, round(value * by, 4))
 
 
 def count_nodes(settings: Settings, nodes: Value) -> bool:

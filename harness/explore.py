@@ -154,7 +154,9 @@ def _is_bound(fault: Named) -> bool:
 def takes_any_nodes(plan: Plan) -> bool:
     """Whether the system is sure to promise the same with more or fewer nodes: an option of the
     user's own may say how many are a quorum, and each of several services says how many it has."""
-    return plan.system.name != SERVICES and not (is_own(plan.system.name) and plan.system.options)
+    if is_own(plan.system.name) and not plan.system.options:  # but it has their defaults
+        return not edges.count_nodes(build.settings_of(plan), plan.nodes)
+    return plan.system.name != SERVICES and not is_own(plan.system.name)
 
 
 def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -261,7 +263,8 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Clocks that differ, as far as bundled systems' leases allow for; slower disks and links; a
     closer look at the invariants."""
-    allowed = float(build.settings_of(plan).get("drift", 0.1))  # between two clocks
+    bundled = {} if is_own(plan.system.name) else {**build.settings_of(plan), **plan.tune}
+    allowed = float(bundled.get("drift", 0.1))  # between two clocks
     drift = floor(1000 * allowed / (2 + allowed)) / 1000
     clocks = {"drift": drift, "skew": _ms(between(rng, 100, 10_000))}
     times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})

@@ -33,6 +33,7 @@ LOGGED = (
     r"(?i)\bjoin|member|\b(re)?sync|catch.?up|recover",
 )
 LONGEST = 80  # characters that are kept of a file's name, or of what a pattern matched
+LINE = 1 << 16  # bytes that are kept of a line that does not end, such as a progress bar
 
 
 def moments(options: Mapping[str, Any]) -> list[str]:
@@ -49,7 +50,8 @@ def moments(options: Mapping[str, Any]) -> list[str]:
 
 def _moment(given: Any) -> str:
     if isinstance(given, str):
-        return given
+        verb = verb_of(given)
+        return _moment({verb: given.removeprefix(f"{verb} ")}) if verb else given
     if not isinstance(given, Mapping) or len(given) != 1:
         what = "a role such as leader, a pair such as {sends: Install}, or a list of these"
         raise ValueError(f"when: expected {what}, got {given!r}")
@@ -61,7 +63,7 @@ def _moment(given: Any) -> str:
     if verb == LOGS:
         try:
             re.compile(what)
-        except re.error as error:
+        except (re.error, OverflowError, RecursionError) as error:
             raise ValueError(f"when: logs: {what!r} is no regular expression: {error}") from None
     if verb in (CREATES, WRITES) and what.startswith(("/", "{data}", "./", "../")):
         raise ValueError(f"when: {verb}: give the path from the data folder on, got {what!r}")
@@ -181,7 +183,8 @@ class Awaited:
 
     def log(self, node: NodeId, more: bytes) -> None:
         """A node's log has grown by these bytes. Only whole lines count."""
-        *lines, self._unfinished[node] = (self._unfinished.get(node, b"") + more).split(b"\n")
+        *lines, rest = (self._unfinished.get(node, b"") + more).split(b"\n")
+        self._unfinished[node] = rest[:LINE]
         for moment, _, pattern in self._with((LOGS,)):
             found = (re.search(pattern, line.decode(errors="replace")) for line in lines)
             if match := next(filter(None, found), None):

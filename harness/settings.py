@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from math import inf
 from pathlib import PurePath
 from typing import Any
 
@@ -25,14 +26,24 @@ SCRIPTS = frozenset((".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", 
 NUMBER = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _WORDS = "\0"  # between those of a command
 _NAMED = re.compile(
-    rf"(?<![\w.{{-])(-{{0,2}}[A-Za-z][\w.-]*)([\"']? *[=:] *[\"']?| +|\0)({NUMBER})(?![\w.:,{{/-])"
+    r"(?<![\w.-])(-{0,2}[A-Za-z][\w.-]*)([\"']? *[=:] *[\"']?| +|\0)"
+    rf"(\d{{1,3}}(?:_\d{{3}}){{1,3}}|{NUMBER})(?![\w.:{{/-]|,\d)"
 )
-_CONSTANT = re.compile(r"(\w+)[\"']? *(?::[\w ]+)?= *(\d[\d_]{0,11}(?:\.\d+)?)(?: *\* *(\w+))?")
+_CONSTANT = re.compile(
+    r"\b(\w+)[\"']? *(?::[\w ]{1,80})?= *(\d[\d_]{0,11}(?:\.\d+)?)(?: *\* *(\w+))?"
+)
+# These are looked for in the words of a name: `snapCount` is "snap count".
 _TIME = re.compile(
-    "timeout|interval|heartbeat|lease|election|ttl|tick|period|delay|expir|millis|[_.-]ms$", re.I
+    r"timeout|interval|heartbeat|(?<!\bre)lease|(?<!\bs)election|\b(ttl|tick(?!et))|period|delay"
+    r"|expir|millis|\bms$"
 )
-_HOUSEKEEPING = re.compile("snapshot|snap.?count|compact|checkpoint|batch", re.I)
-_LIMIT = re.compile("timeout|port|keep|retain|limit|byte|max(?!.?batch)", re.I)
+_IN_MS = re.compile(r"millis|\bms$")
+_HOUSEKEEPING = re.compile("snapshot|snap ?count|compact|checkpoint|batch")
+_LIMIT = re.compile(  # what is too small may lose data, or stop the system
+    r"timeout|deadline|keep|retain|retention|limit|byte|max(?! ?batch)|expir|(?<!\bre)lease"
+    r"|\b(ttl|age|[kmg]i?b|rate|queue|buffer|capacity|memory)\b"
+)
+_NO_AMOUNT = re.compile(r"port$|\b(port|listen|id|version|mode|seed|quorum)\b")
 
 
 def settings(name: str, options: Options, defaults: Defaults) -> dict[str, Value]:
@@ -68,24 +79,32 @@ def is_threshold(name: str) -> bool:
     >>> [is_threshold(name) for name in ("snapCount", "--max-batch", "snapshot_timeout", "quorum")]
     [True, True, False, False]
     """
-    own = name.rpartition(" ")[2]
-    return bool(_HOUSEKEEPING.search(own)) and not _LIMIT.search(own)
+    own = _words(name)
+    return bool(_HOUSEKEEPING.search(own)) and not (_LIMIT.search(own) or _NO_AMOUNT.search(own))
+
+
+def is_in_ms(name: str) -> bool:
+    """Whether the name of a setting says that it is in milliseconds."""
+    return bool(_IN_MS.search(_words(name)))
 
 
 def time_of(name: str, value: Value) -> Nanos:
     """The time that a setting is, 0 where it is none. Without a unit in its name or value, a
-    number below 30 is taken for seconds, and any other for ms.
+    number below 30 is taken for seconds, one from ten million for ns, and any other for ms.
 
     >>> [time_of(*it) // MS for it in (("ping", "100ms"), ("--lease", 0.5), ("tickTime", 2000))]
     [100, 500, 2000]
     """
-    own = name.rpartition(" ")[2]
+    own = _words(name)
     if isinstance(value, str):
-        return duration(value)
-    if not _TIME.search(own):
+        with suppress(ValueError):  # so long that it means never
+            return duration(value)
         return 0
-    in_ms = re.search("millis|ms$", own, re.I) or (value >= 30 and not re.search("sec", own, re.I))
-    return round(value * (MS if in_ms else SECOND))
+    if not (_TIME.search(own) and 0 < value < inf) or _NO_AMOUNT.search(own):
+        return 0
+    if is_in_ms(name) or "sec" in own:
+        return round(value * (MS if is_in_ms(name) else SECOND))
+    return round(value * (SECOND if value < 30 else MS if value < 10 * MS else 1))
 
 
 def times_in(source: str) -> Iterator[Nanos]:
@@ -116,8 +135,15 @@ def _changed(
         new = change(whose + key, old := _value(value))
         return value if new == old else str(new)
 
-    def text(whole: str) -> str:
-        return _NAMED.sub(lambda it: it[1] + it[2] + plain(it[1], it[3]), whole)
+    def text(whole: str, *, is_command: bool = False) -> str:
+        def named(it: re.Match[str]) -> str:
+            is_flag = it[1].startswith("-") or it[2].strip(f" {_WORDS}")
+            if is_command and not is_flag:  # `batch.py 7000`: no word says what the number is
+                return it[0]
+            number = it[3].replace("_", "")
+            return it[0] if (new := plain(it[1], number)) == number else it[1] + it[2] + new
+
+        return _NAMED.sub(named, whole)
 
     def service(called: str, given: Any) -> Any:
         spec, its = {given: {}} if isinstance(given, str) else given, f"{called} "
@@ -130,15 +156,18 @@ def _changed(
         }
 
     def option(key: str, value: Any) -> Any:
-        if name == PROGRAM and key == "command":
-            return text(_WORDS.join(value)).split(_WORDS)
+        if name == PROGRAM and key == "command" and isinstance(value, list | tuple):
+            words = (str(word) if type(word) is int else word for word in value)
+            return text(_WORDS.join(words), is_command=True).split(_WORDS)
         if name == PROGRAM and key == "files":
             return {f: it if PurePath(f).suffix in SCRIPTS else text(it) for f, it in value.items()}
         if key == "services":
             return {called: service(called, given) for called, given in value.items()}
         if key in ("environment", "settings"):
             return {inner: plain(inner, it) for inner, it in value.items()}
-        return plain(key, value)
+        new = plain(key, value)
+        is_seconds = isinstance(new, str) and new != value and value.endswith("s")
+        return _value(new) if is_seconds else new  # as a plan has it: `timeout: 2`
 
     changed = dict(options)
     for key, value in {**defaults(name), **options}.items():
@@ -146,6 +175,12 @@ def _changed(
             if (new := option(key, value)) != value:
                 changed[key] = new
     return changed
+
+
+def _words(name: str) -> str:
+    """The words of a setting's own name, without that of its service."""
+    own = re.sub("(?<=[a-z])(?=[A-Z])", " ", name.rpartition(" ")[2])
+    return " ".join(re.findall("[a-z]+", own.lower()))
 
 
 def _value(text: str) -> Value:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -27,6 +26,7 @@ from weaklink.harness.commands.shrink import Smaller, smaller
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.checker import UNKNOWN, Result
 from weaklink.harness.contracts.database import foreign
+from weaklink.harness.dead_end import NEVER_WORKED
 from weaklink.harness.error import UserError, WeaklinkError
 from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, promising, unpromised
 from weaklink.harness.outcome import (
@@ -34,13 +34,15 @@ from weaklink.harness.outcome import (
     EXIT_UNKNOWN,
     EXIT_WRONG,
     RunResult,
+    gist,
     judge,
     worst_across,
 )
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.progress import LINE_EVERY
-from weaklink.harness.report.words import several
+from weaklink.harness.report.words import clean, several
 from weaklink.harness.run import passing
+from weaklink.harness.settings import Value
 from weaklink.harness.situations import NOBODY, Situation
 from weaklink.harness.store import ask_inside, folder_name, load_outcome, write_json
 
@@ -49,6 +51,8 @@ FIT = {"sim": 0, "live": 10}  # runs into that time, at least: fewer live ones f
 SHARE = 0.25  # of a campaign's time, for all failures together
 RETRIES = 5  # seeds that an example of an earlier failure is given: its moment may have moved
 SHOWN = 3  # states that no fault met, and reasons why nobody knows
+
+Drawn = Mapping[str, Value]  # settings, and the number of `nodes`
 
 
 class Run(Struct, frozen=True):
@@ -155,6 +159,7 @@ class _Campaign:
         self._started = datetime.now().astimezone()
         self._under_way: dict[str, Run] = {}  # by their commands
         self._outcomes: list[RunResult] = []
+        self._values: list[Drawn] = []  # for each of them that is unknown
         self._failed: dict[str, FailedRuns] = {}  # by what they are called
         self._tally = nights.Tally(self._started, self._started)
         name = f"{folder_name(self._started)}-{secrets.token_hex(3)}.json"
@@ -187,7 +192,8 @@ class _Campaign:
                     assert came is not None and not isinstance(came, Smaller)
                     judged = None if isinstance(came, RunResult) else self._judged(piece)
                     outcome = judged or outcome_of(came, piece.plan, piece.command)
-                    self._ran(piece, self._unless_refused(piece.plan, plans, outcome))
+                    values = _drawn_values(piece.plan, plans) if self._flags.explored else {}
+                    self._ran(piece, _unless_refused(piece.plan, values, outcome), values)
                 else:
                     self._shrinking[piece.failure] = time.monotonic() - piece.begun
                     if isinstance(came, Smaller):
@@ -195,7 +201,7 @@ class _Campaign:
         finally:
             for piece in [*self._under_way.values()]:
                 if judged := self._judged(piece):
-                    self._ran(piece, judged)
+                    self._ran(piece, judged, {})
             self._remember()
             try:
                 self._say()
@@ -204,19 +210,6 @@ class _Campaign:
                 finish(self._outcomes, results, report, excused=self._excused())
         excused = self._excused()
         return worst_across([one.exit for one in self._outcomes if one.exit not in excused])
-
-    def _unless_refused(self, plan: Plan, plans: Sequence[Plan], outcome: RunResult) -> RunResult:
-        """A program may refuse to start with values that were drawn for it. That is no failure: the
-        runs that keep their plan's values say whether it starts at all."""
-        given = [(one.nodes, one.tune) for one in plans]
-        is_drawn = self._flags.explored and (plan.nodes, plan.tune) not in given
-        if outcome.exit != EXIT_BROKEN or not is_drawn or not foreign(build.system_of(plan)):
-            return outcome
-        values = [f"{name} {value}" for name, value in plan.tune.items()]
-        values += [several(plan.nodes, "node")] * all(plan.nodes != one.nodes for one in plans)
-        why = f"it did not run with {', '.join(values)}: {outcome.notes[0].splitlines()[0]}"
-        results = {"nodes": judge("nodes", Result(UNKNOWN, why), {})}
-        return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
     def _judged(self, piece: Run) -> RunResult | None:
         """What came of a run whose process was ended while it drew pictures."""
@@ -261,15 +254,16 @@ class _Campaign:
 
     def _undecided(self) -> list[str]:
         """Why nobody knows of some runs whether they went wrong; the most frequent reasons."""
-        causes = Counter(
-            f"{name}: {judged.cause}"
-            for outcome in self._outcomes
-            if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failed
-            for name, judged in outcome.results.items()
-            if judged.exit == EXIT_UNKNOWN
-        )
+        causes: dict[str, list[Drawn]] = {}
+        for outcome, values in zip(self._outcomes, self._values, strict=True):
+            if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failed:
+                for name, judged in outcome.results.items():
+                    if judged.exit == EXIT_UNKNOWN:
+                        causes.setdefault(f"{name}: {judged.cause}", []).append(values)
         return [
-            f"unknown in {several(runs, 'run')}: {why}" for why, runs in causes.most_common(SHOWN)
+            f"unknown in {several(len(runs), 'run')}: {why}" + (f" (drawn: {all_})" if all_ else "")
+            for why, runs in sorted(causes.items(), key=lambda it: -len(it[1]))[:SHOWN]
+            for all_ in [_shared(runs)]
         ]
 
     def _work(
@@ -313,7 +307,7 @@ class _Campaign:
         self._under_way[piece.command] = piece
         return piece
 
-    def _ran(self, piece: Run, outcome: RunResult) -> None:
+    def _ran(self, piece: Run, outcome: RunResult, values: Drawn) -> None:
         self._under_way.pop(piece.command, None)
         if piece.is_sparse and outcome.exit == EXIT_UNKNOWN:
             return
@@ -321,6 +315,7 @@ class _Campaign:
             self._situations.setdefault(situation, len(self._outcomes))
         outcome = replace(outcome, situations=frozenset())
         self._outcomes.append(replace(outcome, reached={}))  # which the tally sums up
+        self._values.append(values if outcome.exit == EXIT_UNKNOWN else {})
         if piece.earlier:
             self._tally.retried.setdefault(piece.earlier, []).append(outcome.exit)
         is_failure = outcome.failure in self._failed or outcome.exit not in passing(self._keep)
@@ -333,7 +328,8 @@ class _Campaign:
             self._remember()
             if outcome.exit == EXIT_WRONG and outcome.folder and not piece.is_smallest:
                 self._to_shrink.append(outcome)
-            words.say_run(outcome, piece.plan)
+            notes = [f"drawn for this run: {_shared([values])}"] if values else []
+            words.say_run(replace(outcome, notes=(*outcome.notes, *notes)), piece.plan)
         if time.monotonic() - self._said > LINE_EVERY:
             self._said = time.monotonic()
             self._save_tally()
@@ -355,6 +351,43 @@ class _Campaign:
             return ""
         self._tally.folders.append(f"{folder.parent.name}/{folder.name}")
         return self._tally.folders[-1]
+
+
+def _drawn_values(plan: Plan, plans: Sequence[Plan]) -> Drawn:
+    """The settings and the number of nodes in which a drawn plan differs from the one among `plans`
+    that it was drawn from."""
+    bases = [one for one in plans if plan.name == f"explore-{one.name}"]
+    values = {"nodes": plan.nodes, **plan.tune}
+    given = [{"nodes": one.nodes, **one.tune} for one in bases] or [values]
+    return {name: it for name, it in values.items() if all(one.get(name) != it for one in given)}
+
+
+def _shared(runs: Sequence[Drawn]) -> str:
+    """What was drawn for all of these runs, in words.
+
+    >>> _shared([{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}])
+    '--batch 8 or 2, nodes 2'
+    """
+    names = [name for name in runs[0] if all(name in run for run in runs)]
+    values = {name: [*dict.fromkeys(str(run[name]) for run in runs)] for name in names}
+    return ", ".join(
+        f"{name} {' or '.join(its if len(its) <= SHOWN else [*its[:SHOWN], 'others'])}"
+        for name, its in values.items()
+    )
+
+
+def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
+    """A program may refuse to start or to work with the `values` that were drawn for it. That is no
+    failure: the runs that keep their plan's values say whether it works at all."""
+    if outcome.exit != EXIT_BROKEN or not values or not foreign(build.system_of(plan)):
+        return outcome
+    why = outcome.notes[0].partition(" (all of it: ")[0]
+    if outcome.ops and NEVER_WORKED not in why:  # something else broke
+        return outcome
+    first, *log = why.splitlines()
+    cause = clean(f"{gist(first)}: {log[-1]}" if log else gist(first))
+    results = {"nodes": judge("nodes", Result(UNKNOWN, cause), {})}
+    return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
 
 def _do(results: Path, keep: str, piece: Run | Shrink) -> RunResult | Smaller | None:

@@ -76,7 +76,7 @@ def validate(names: Sequence[str], flags: load.Flags) -> None:
         expected = _expectation(plan) or " (expects every check valid)"
         say(f"{plan.path}: right: {clean(plan.title) or plan.name}{expected}")
         for word in plan.system.options.get("command", ())[:1]:
-            if shutil.which(word) is None:
+            if shutil.which(str(word)) is None:
                 say(f"  note: a run needs the program {word}, which is not here")
         parts = (plan.system, plan.workload, *plan.nemesis)
         for name in filter(is_own, (*(part.name for part in parts), *plan.checkers)):

@@ -146,6 +146,8 @@ class Program(Database):
     ) -> None:
         super().__init__(nodes)
         self.timeout, self.wait = interval(timeout), interval(wait) / SECOND
+        if isinstance(command, list):  # [kv, --batch, 64]; YAML would make 1.1 of 1.10
+            command = [str(word) if type(word) is int else word for word in command]
         given = {
             "command": command,
             "client": client,

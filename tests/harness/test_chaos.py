@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from datetime import datetime
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,7 +19,7 @@ from weaklink.harness.causes import morning
 from weaklink.harness.cli import main
 from weaklink.harness.clock import SECOND
 from weaklink.harness.commands import chaos
-from weaklink.harness.commands.attempt import attempt
+from weaklink.harness.commands.attempt import attempt, broken
 from weaklink.harness.outcome import RunResult
 
 PLAN = (
@@ -174,3 +175,37 @@ def test_the_plan_of_a_run_that_broke_off_is_kept_once(monkeypatch: pytest.Monke
     assert failure["count"] > 1
     (example,) = failure["examples"]
     assert [*Path("results/good").glob("2*/plan.yaml")] == [Path("results", example["plan"])]
+
+
+PICKY = """\
+system:
+  command: [sleep, "{client}", --batch, 500]
+  client: {http: {read: {get: "/{key}"}, write: {put: "/{key}", text: "{value}"}}}
+workload: register
+nodes: 1
+"""
+REFUSED = "node n1 ended before it was ready; last lines of {}: \n  no batch below 100"
+
+
+@pytest.mark.parametrize(
+    ("why", "ops", "code", "said"),
+    [
+        (REFUSED, 0, 0, "runs: nodes: node n1 ended before it was ready: no batch below 100 (dr"),
+        ("no 'read' has ever worked; all 9 failed", 9, 0, "has ever worked (drawn: --batch "),
+        ("KeyError: 3", 9, 255, "note: drawn for this run: --batch "),
+    ],
+)
+def test_a_program_that_refuses_what_was_drawn_has_not_failed(
+    why: str, ops: int, code: int, said: str, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    good = attempt(load_plan(Path("good.yaml"), ["time_limit=1s"]), results=Path("r"), command="")
+
+    def do(results: Path, keep: str, piece: chaos.Run) -> RunResult:
+        now, plan = datetime.now().astimezone(), piece.plan
+        broke = broken(plan, now, None, piece.command, why.format(f"{plan.seed}/node.log"))
+        return replace(broke, ops=ops) if plan.tune else replace(good, folder=None)
+
+    monkeypatch.setattr(chaos, "_do", do)
+    Path("picky.yaml").write_text(PICKY)
+    assert main(["explore", "picky.yaml", "--budget", "5s", "--seed", "0", "--jobs", "1"]) == code
+    assert capsys.readouterr().out.count(said) == 1

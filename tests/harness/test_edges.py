@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -11,10 +12,13 @@ import pytest
 
 from weaklink.harness import build, edges
 from weaklink.harness.build import load_plan, settings_of
-from weaklink.harness.clock import MS, duration
+from weaklink.harness.clock import MS, SECOND, duration
+from weaklink.harness.contracts.system import for_plans
 from weaklink.harness.error import PlanError
 from weaklink.harness.explore import drawn, drawn_settings
 from weaklink.harness.plan.model import Plan, dump_plan
+from weaklink.harness.settings import times_in
+from weaklink.systems.toy import Toy
 
 CLIENT = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}}
 STORE = {
@@ -121,3 +125,95 @@ def test_bundled_systems_often_have_two_nodes_few_entries_and_other_ratios() -> 
     assert sum(bool(lease % (100 * MS)) for lease in leases) > 5
     plans = [drawn([plan_of("raft", driver="sim")], seed) for seed in range(40)]
     assert sum(plan.tune.get("snapshot_every", 99) <= 30 for plan in plans) > 8
+
+
+def program(*words: Any, **more: Any) -> dict[str, Any]:
+    return {"command": ["sleep", "{client}", *words], "client": CLIENT, **more}
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--election-port 3888 --snapshot-listen 7000 --batch-id 17 --snapshot-mode 644",
+        "--tickets 100 --throttle 500 --release 2024 --selection 50",
+        "--snapshot-retention 72 --batch-ttl 60 --batch-queue 500 --snapshot-size-mb 64",
+        "batch_worker.py 9000 lease_server.py 7000",
+        "--ttl 999999999999s",
+    ],
+)
+def test_a_number_that_only_sounds_like_a_threshold_or_a_time_is_not_drawn(words: str) -> None:
+    for system in (program(*words.split()), program("sh", "-c", words)):
+        plan = plan_of(system)
+        assert not edges.thresholds(settings_of(plan), Random(0))
+        assert set(drawn_settings(plan)) <= {"--batch-ttl"}  # which is a time
+
+
+def test_settings_are_found_in_json_yaml_and_toml() -> None:
+    files = {
+        "a.json": '{"snapshot_every": 10000, "batches": "10,20"}',
+        "a.yaml": "log: {batch: 64, sync: true}",
+        "a.toml": "[log]\ncompact_after = 10_000\ncheckpoint = 20_000",
+    }
+    tune = {"snapshot_every": 1, "batch": 2, "compact_after": 3}
+    assert set(drawn_settings(plan_of(program(files=files)))) == {*tune, "checkpoint"}
+    assert build.spec(plan_of(program(files=files), tune=tune)).options["files"] == {
+        "a.json": '{"snapshot_every": 1, "batches": "10,20"}',
+        "a.yaml": "log: {batch: 2, sync: true}",
+        "a.toml": "[log]\ncompact_after = 3\ncheckpoint = 20_000",
+    }
+
+
+def test_a_number_in_a_command_needs_no_quotes() -> None:
+    plan = plan_of(program("--batch", 64), tune={"--batch": 2})
+    assert build.spec(plan).options["command"][-2:] == ["--batch", "2"]
+
+
+def test_a_time_can_be_tuned_to_a_number_of_seconds() -> None:
+    assert build.spec(plan_of("raft", tune={"timeout": 2})).options["timeout"] == 2
+
+
+def test_thresholds_keep_their_order_and_a_time_stays_a_time() -> None:
+    counts = {"api --batch": 64, "worker --batch": 64, "--compact-items": 500}
+    times = {"--snapshot-interval-ms": 60_000, "snapshot_interval": 60 * SECOND}
+    for seed in range(20):
+        lower = edges.thresholds(counts | times, Random(seed))
+        assert [lower.pop(name) for name in times] == [1000, SECOND]
+        api, worker, compact = map(int, lower.values())
+        assert api == worker <= compact <= 30
+
+
+def test_a_time_does_not_grow_past_one_that_cannot_grow() -> None:
+    settings: Any = {"--ping-ms": 100, "--renew-ms": 600, "--trust-ms": 1990, "--lease": "2s"}
+    assert set(edges.times(settings, Random(0))) == {"--renew-ms"}
+
+
+def test_a_long_word_in_a_source_is_read_at_once() -> None:
+    assert [*times_in(f"KEY = '{'a' * 1_000_000}'\nLEASE = 2")] == [2 * SECOND]
+
+
+def test_no_setting_is_named_after_a_secret(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("KEY", "s3cret/batchKey")
+    system = program(files={"users": "${KEY} 500\nbatch_size 64"})
+    (tmp_path / "x.yaml").write_text(json.dumps({"system": system, "workload": "register"}))
+    assert drawn_settings(load_plan(tmp_path / "x.yaml")) == ["batch_size"]
+
+
+@for_plans
+def odd(nodes: int, quorum: int = 2, lease: float = math.inf, drift: str = "5ms") -> Toy:
+    return Toy(nodes)
+
+
+def test_the_defaults_of_a_system_of_ones_own_are_respected() -> None:
+    plan = plan_of(f"{__name__}:odd", driver="sim")
+    assert {drawn([plan], seed).nodes for seed in range(12)} == {3}
+
+
+def test_a_strangers_plan_with_tune_imports_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "stranger.py").write_text("raise SystemExit('imported')")
+    monkeypatch.syspath_prepend(tmp_path)
+    for system, workload in (("stranger:It", "register"), ("raft", "stranger:it")):
+        load_plan({"name": "x", "system": system, "workload": workload, "tune": {"spare": 1}})

@@ -13,7 +13,7 @@ from weaklink.harness import build
 from weaklink.harness.error import PlanError
 from weaklink.harness.fault_interval import Event, events
 from weaklink.harness.history import History
-from weaklink.harness.moment import Awaited, moments, moments_of
+from weaklink.harness.moment import LINE, Awaited, moments, moments_of
 from weaklink.harness.op import Op
 from weaklink.harness.plan.model import NOTHING, Plan
 from weaklink.harness.run import run_plan
@@ -101,6 +101,8 @@ def test_live_cores_tell_of_their_moments():
         ({"when": {"send": "Install"}}, "did you mean 'sends'"),
         ({"when": {"writes": "*"}}, "`writes` cannot be seen in 'raft'"),
         ({"when": {"logs": "("}}, "is no regular expression"),
+        ({"when": "logs ("}, "is no regular expression"),
+        ({"when": {"logs": "a{99999999999}"}}, "is no regular expression"),
         ({"when": []}, "no moment is named"),
         ({"at": "1s", "targets": "that-node"}, "that-node goes with `when`"),
     ],
@@ -132,3 +134,11 @@ def test_only_whole_lines_of_a_log_and_files_that_fit_are_moments():
     awaited.file("n1", "old/7.snap", is_new=True)
     awaited.file("n1", "wal/log", is_new=False)
     assert told == ["logs 'compacting'", "creates old/7.snap", "writes wal/log"]
+
+
+def test_a_line_that_never_ends_is_not_kept_whole():
+    told = []
+    awaited = Awaited(["logs ^begin.*x$"], lambda *it: told.append(it))
+    for more in (b"begin", b"." * LINE, b"x", b"\n", b"begin x\n"):
+        awaited.log("n1", more)
+    assert len(told) == 1

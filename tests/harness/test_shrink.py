@@ -183,6 +183,9 @@ def test_a_busy_client_holds_up_no_other() -> None:
         ("register", "{at: 1s, client: 10, f: read}", "takes a concurrency of 11"),
         ("register", "{at: 1s, client: 0, f: read, node: n9}", "there is no node 'n9'"),
         ("register", "{at: 1s}, {at: 2s, client: 0, f: read}", "some have none"),
+        ("register", "{at: 1s, client: 0, f: read, key: [1]}", "the read at 1s: key: expected"),
+        ("cas-register", "{at: 1s, client: 0, f: cas, value: 3}", "expected .old, new."),
+        ("append", "{at: 1s, client: 0, f: txn, value: [1]}", "value: expected steps"),
         ("bank", "{at: 1s, client: 0, f: read}", "give only their times"),
     ],
 )
