@@ -84,6 +84,9 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
         if name in handed and name in given and handed[name] != given[name]:
             what = f"{handed[name]!r}, but system.{name} is {given[name]!r}: give it once"
             yield f"workload.{name}", what
+    if plan.concurrency < load.fewest_clients:
+        what = f"with these options, the workload needs {load.fewest_clients} clients or more"
+        yield "concurrency", what
     if plan.concurrency % load.pipeline:
         what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
         yield "concurrency", what

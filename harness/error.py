@@ -76,6 +76,7 @@ OUTCOMES: dict[str, bool] = {
     "odd-answer": False,  # there was one, and its client could not read it
     "unavailable": True,  # the request was never sent, or was refused before anything was done
     "not-leader": True,
+    "not-asked": True,  # the client gave up by itself: that says nothing of any node
     "wrong-epoch": True,
     "busy": True,  # met an outstanding write, or another's transaction: says nothing of the value
     "bad-version": True,  # the version differed; the value may not have

@@ -48,7 +48,7 @@ class LeaseLock(Translator):
             self._token = locked.value["token"]
             return done(op, {"token": self._token, "requests": 1, "events": 0}, locked)
         if self._token is None:
-            return fail(op, ["unavailable", "it does not hold the lock"])
+            return fail(op, ["not-asked", "it does not hold the lock"])
         if op.f == "release":
             self._token = None
             gone: Op = yield Do("unlock", key=op.key)

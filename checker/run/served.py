@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.violation import ends
+from weaklink.checker.violation import code, ends
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.fault_interval import bands, events
@@ -31,6 +31,7 @@ FOUND = frozenset(
 # Of these a client may wait in vain, since another has the lock or the queue is empty.
 WAITING = frozenset({"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"})
 BROKEN = ("connection-lost", "unavailable", "status-5")  # how an error begins that is no answer
+NOT_ASKED = "not-asked"  # the error of a client that gave up by itself, as one without the lock
 
 
 def is_served(call: Call) -> bool:
@@ -38,13 +39,12 @@ def is_served(call: Call) -> bool:
     done = call.completion
     if done is None or done.type == OK:
         return done is not None
-    error = done.error
-    code = str(error[0] if isinstance(error, (list, tuple)) and error else error)
-    if code == "timeout":
+    why = str(code(done.error))
+    if why == "timeout":
         return done.f in WAITING
     if done.f in STEADY:
-        return code in FOUND
-    return done.type == FAIL and not code.startswith(BROKEN)
+        return why in FOUND
+    return done.type == FAIL and not why.startswith(BROKEN)
 
 
 class Clients(Struct, frozen=True):
@@ -91,9 +91,11 @@ def not_served_again(history: History, clients: Clients, patience: Nanos) -> str
 
 
 def _by_f(calls: Iterable[Call]) -> dict[str, list[Call]]:
+    """The calls for which a node was asked."""
     by_f: dict[str, list[Call]] = {}
     for call in calls:
-        by_f.setdefault(call.invoke.f, []).append(call)
+        if not (call.completion and code(call.completion.error) == NOT_ASKED):
+            by_f.setdefault(call.invoke.f, []).append(call)
     return by_f
 
 

@@ -53,6 +53,7 @@ class Workload(Struct, frozen=True):
     rate: float = 0.0
     listable: bool = False
     movable: bool = False
+    fewest_clients: int = 1
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """The workload as a system that supports these operations is to do it."""

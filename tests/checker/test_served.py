@@ -56,6 +56,13 @@ def test_node_that_never_answers_again_is_told(leader: str) -> None:
     assert told == f"clients at n2 got no answer after 2.909 s, {LATER}"
 
 
+def test_node_is_not_blamed_for_what_its_clients_never_asked_it() -> None:
+    def gives_up(at: int, node: str, f: str) -> Any:
+        return ["not-asked", "it does not hold the lock"] if node == "n2" and at > DOWN else None
+
+    assert cause(gives_up) is None
+
+
 def test_node_that_refuses_writes_since_its_restart_is_told() -> None:
     def read_only(at: int, node: str, f: str) -> Any:
         return ["status-403"] if (node, f) == ("n2", "write") and at > DOWN else None

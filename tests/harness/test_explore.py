@@ -72,3 +72,9 @@ def test_faults_of_services_name_their_service_and_wait_for_no_role_that_never_c
     assert not [moment for moment in awaited if isinstance(moment, str)]
     killed = {str(fault.options["targets"]).rstrip("1") for fault in faults if fault.name == "kill"}
     assert killed - {"that-node"} == {"api", "db", "worker"}
+
+
+def test_no_more_configurations_are_drawn_than_clients_can_write() -> None:
+    base = [load_plan(PLANS / "recipes" / "config.yaml")]
+    for plan in (drawn(base, seed) for seed in range(40)):
+        assert plan.workload.options.get("keys", 1) < plan.concurrency

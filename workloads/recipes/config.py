@@ -226,4 +226,5 @@ def config(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         system_options={"session_timeout": options.get("session", "2s")},
         wrap=Clients(ReadyFile, rules),
         asks=frozenset({"configure", "read"}),
+        fewest_clients=len(keys) + 1,
     )

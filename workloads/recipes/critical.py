@@ -113,7 +113,7 @@ class Critical(Recipe):
         if op.f == "prepare":
             return (yield from self.prepare(op))
         if self.token is None:
-            return fail(op, ["unavailable", "it does not hold the lock"])
+            return fail(op, ["not-asked", "it does not hold the lock"])
         if op.f == "write":
             return (yield from self.write(op))
         if op.f == "release":
