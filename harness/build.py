@@ -725,6 +725,10 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
     of the user's own is only looked at where the plan is about to run, since that imports it."""
     mistakes: list[tuple[str, str]] = []
     load = built = None
+    if plan.tune and not validate(replace(plan, tune={}, nemesis=()), to_run=to_run):
+        is_known = to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))
+        if is_known and (mistakes := [*compatibility.of_tune(plan, settings_of(plan))]):
+            return mistakes
     if plan.system.name == SERVICES and _wrong(mistakes, "system", plan):
         return mistakes  # of which all else would say the same again
     if to_run or not is_own(plan.workload.name):
@@ -733,8 +737,6 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
         built = _try(mistakes, "system", partial(system, spec(plan, load)), plan.system.options)
     if load:
         mistakes += compatibility.of_workload(plan, load, built)
-    if plan.tune and built and load:
-        mistakes += compatibility.of_tune(plan, settings_of(plan))
     able = driver(plan, built).able
     for place, name in enumerate(package_names(plan)):
         fault = _aimed(plan, plan.nemesis[place])

@@ -84,6 +84,8 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
         if name in handed and name in given and handed[name] != given[name]:
             what = f"{handed[name]!r}, but system.{name} is {given[name]!r}: give it once"
             yield f"workload.{name}", what
+    if plan.burst and not (plan.rate or load.rate):
+        yield "burst", "it takes a `rate`: without one, clients are always as fast as they can be"
     if plan.concurrency < load.fewest_clients:
         what = f"with these options, the workload needs {load.fewest_clients} clients or more"
         yield "concurrency", what
@@ -145,8 +147,10 @@ def _misshapen(op: Listed) -> str:
 
 
 def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:
-    """Mistakes in `tune`: names that are none of the system's `settings`."""
-    for name in plan.tune:
+    """Mistakes in `tune`: names that are none of the system's `settings`, times for numbers."""
+    for name, value in plan.tune.items():
+        if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
+            yield f"tune.{name}", f"expected a number such as {settings[name]}, got {value!r}"
         if name not in settings:
             hint = nearest(name, set(settings)) if settings else "it has none"
             yield f"tune.{name}", f"the system has no setting {name!r}: {hint}"

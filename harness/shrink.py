@@ -28,8 +28,9 @@ from msgspec.structs import replace
 from weaklink.harness import build
 from weaklink.harness.clock import MS, SECOND, US, Nanos, duration
 from weaklink.harness.contracts.checker import Result
-from weaklink.harness.edges import thresholds
-from weaklink.harness.explore import STEADY, VARIED, takes_any_nodes
+from weaklink.harness.explore import STEADY
+from weaklink.harness.explore.changes import VARIED, takes_any_nodes
+from weaklink.harness.explore.edges import thresholds
 from weaklink.harness.fault_interval import LEADING
 from weaklink.harness.history import History
 from weaklink.harness.moment import OF_PROGRAMS, moments, verb_of

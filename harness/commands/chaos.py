@@ -28,7 +28,8 @@ from weaklink.harness.contracts.checker import UNKNOWN, Result
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.dead_end import NEVER_WORKED
 from weaklink.harness.error import UserError, WeaklinkError
-from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, promising, unpromised
+from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, promising
+from weaklink.harness.explore.faults import unpromised
 from weaklink.harness.outcome import (
     EXIT_BROKEN,
     EXIT_UNKNOWN,

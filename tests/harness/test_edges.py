@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness import build, edges
+from weaklink.harness import build
 from weaklink.harness.build import load_plan, settings_of
 from weaklink.harness.clock import MS, SECOND, duration
 from weaklink.harness.contracts.system import for_plans
 from weaklink.harness.error import PlanError
-from weaklink.harness.explore import drawn, drawn_settings
+from weaklink.harness.explore import drawn, drawn_settings, edges
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.settings import times_in
 from weaklink.systems.toy import Toy
@@ -70,6 +70,7 @@ def test_services_and_databases_have_settings_too() -> None:
     ("tune", "said"),
     [
         ({"snapshot_evry": 3}, "no setting 'snapshot_evry': did you mean 'snapshot_every'"),
+        ({"snapshot_every": "1s"}, "tune.snapshot_every: expected a number such as 10000"),
         ({"snapshot_every": "often"}, "tune.snapshot_every: expected a number"),
     ],
 )
