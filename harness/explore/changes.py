@@ -136,10 +136,10 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Clocks that differ, as far as bundled systems' leases allow for; slower disks and links; a
+    """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and links; a
     closer look at the invariants."""
     bundled = {} if is_own(plan.system.name) else {**build.settings_of(plan), **plan.tune}
-    allowed = float(bundled.get("drift", 0.1))  # between two clocks
+    allowed = float(bundled.get("drift", 0))  # between two clocks
     drift = floor(1000 * allowed / (2 + allowed)) / 1000
     clocks = {"drift": drift, "skew": exact(round(between(rng, 100, 10_000)) * MS)}
     times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
@@ -154,7 +154,9 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
         },
     }
     chosen = {name: it for name, it in drawn.items() if name == "skew" or rng.random() < 0.5}
-    return replace(plan, options={**plan.options, **chosen})
+    return replace(
+        plan, options={**plan.options, **{name: it for name, it in chosen.items() if it}}
+    )
 
 
 def _with_option(plan: Plan, name: str, value: Any) -> Plan:

@@ -256,8 +256,10 @@ def _number(name: str) -> str:
 
 def _deletion_of(path: str) -> Callable[[Op], bool]:
     """The watch event that a znode was deleted; or the end of the session, which ends all
-    watches."""
-    return lambda line: is_end(line) or (line.f == WATCH and line.value == ["deleted", path])
+    watches. A client that was away while the znode was deleted and made again is told that it has
+    changed: that event uses up its watch, too."""
+    events = (["deleted", path], ["changed", path])
+    return lambda line: is_end(line) or (line.f == WATCH and line.value in events)
 
 
 def _released(op: Op, gone: Op, requests: int) -> Op:

@@ -17,9 +17,9 @@ from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.protocol import Complete
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history import History
-from weaklink.harness.op import OK, Op, fail, invoke
+from weaklink.harness.op import OK, Op, fail, invoke, seen
 from weaklink.workloads.recipes.critical import Critical, Rules
-from weaklink.workloads.recipes.lock import ScalableLock, SimpleLock, lock
+from weaklink.workloads.recipes.lock import ScalableLock, SimpleLock, _deletion_of, lock
 
 KINDS = {"simple": SimpleLock, "scalable": ScalableLock}
 BOTH = pytest.mark.parametrize("kind", sorted(KINDS))
@@ -351,3 +351,9 @@ def test_final_operations_use_every_lock_once_more():
 def test_wrong_options_are_refused(options: dict[str, Any], what: str):
     with pytest.raises(ValueError, match=what):
         load(**options)
+
+
+def test_waiter_goes_on_when_the_lock_changed_hands_while_it_was_away() -> None:
+    wakes = _deletion_of("/lock-1")
+    assert wakes(seen("watch", ["changed", "/lock-1"]))
+    assert not wakes(seen("watch", ["changed", "/lock-2"]))
