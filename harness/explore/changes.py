@@ -136,8 +136,8 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and links; a
-    closer look at the invariants."""
+    """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and
+    links; a closer look at the invariants."""
     bundled = {} if is_own(plan.system.name) else {**build.settings_of(plan), **plan.tune}
     allowed = float(bundled.get("drift", 0))  # between two clocks
     drift = floor(1000 * allowed / (2 + allowed)) / 1000

@@ -50,7 +50,7 @@ class Candidate(ScalableLock):
             done = yield from self.acquire(op)
             return fail(op, ["busy", "others led all the time"]) if code(done) == "busy" else done
         if self.token is None:
-            return fail(op, ["unavailable", STOPPED])
+            return fail(op, ["not-asked", STOPPED])
         if op.f == "write":
             done = yield from self.write(op)
             return self._stopped(op) if done.type == FAIL and self.stops else done
@@ -72,7 +72,8 @@ class Terms(Turns):
     def heard(self, event: Op) -> None:
         """A leader that has stopped has nothing to resign from."""
         super().heard(event)
-        if event.type == FAIL and event.f == "write" and event.error == ["unavailable", STOPPED]:
+        has_stopped = event.error in (["unavailable", STOPPED], ["not-asked", STOPPED])
+        if event.type == FAIL and event.f == "write" and has_stopped:
             self.ends(event.process)
 
 
