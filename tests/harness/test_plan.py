@@ -282,7 +282,7 @@ def test_override_changes_one_field(tmp_path: Path, change: str) -> None:
 
 
 WRONG_OVERRIDES = {
-    "zz=1": "--set zz=1: zz: unknown key; one of checkers, concurrency",
+    "zz=1": "--set zz=1: zz: unknown key; one of burst, checkers, concurrency",
     "rate=fast": "--set rate=fast: rate: expected a number, got 'fast'",
     "rate=[1": "--set rate=[1: rate: not a YAML value",
     "rate": "--set rate: expected key=value",
