@@ -97,7 +97,7 @@ def test_write_without_the_lock_is_never_sent(kind: str):
     room = Room(kind)
     room.do(20, 0, "write", 7)
     (failed,) = room.ends()
-    assert (failed.type, failed.error[0]) == ("fail", "unavailable")
+    assert (failed.type, failed.error[0]) == ("fail", "not-asked")
     assert room.world.server.requests["setData"] == room.world.server.requests["getData"] == 0
 
 
