@@ -5,7 +5,7 @@
 Each bug is hunted from outside, from several first seeds, in two ways. *Afresh* is `weaklink
 explore`. *Varied* keeps each plan that met a new situation (harness.situations), and every other
 run is one of those with a small change (as in Mallory: Meng and others, CCS 2023). The table has
-the median of the runs until the bug showed. docs/why/search.md says what came of it.
+the median of the runs until the bug showed. docs/why/search.md has the bugs to try.
 """
 
 from __future__ import annotations
