@@ -598,9 +598,9 @@ def _generator(
     if plan.witnesses:
         middle = plan.concurrency - plan.witnesses.writers
         first = middle - plan.witnesses.readers
-        reads = ASKS | asking(plan.workload.options.get("operations", {}))
+        reading = ASKS | asking(plan.workload.options.get("operations", {}))
         threads = range(first, middle), range(middle, plan.concurrency)
-        main[0] = gen.witnessed(main[0], *threads, _nodes(plan), partial(asks, reads=reads))
+        main[0] = gen.witnessed(main[0], *threads, _nodes(plan), partial(asks, reads=reading))
     return gen.phases(*main, *map(stoppable, final))
 
 

@@ -138,25 +138,19 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and
     links; a closer look at the invariants."""
-    bundled = {} if is_own(plan.system.name) else {**build.settings_of(plan), **plan.tune}
-    allowed = float(bundled.get("drift", 0))  # between two clocks
-    drift = floor(1000 * allowed / (2 + allowed)) / 1000
-    clocks = {"drift": drift, "skew": exact(round(between(rng, 100, 10_000)) * MS)}
-    times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
-    shortest = min([SECOND, *times]) / US  # in which a disk is to get through all clients' requests
-    slowest = {"latency": shortest / 4, "fsync": shortest / plan.concurrency}
-    drawn = {
-        **({} if is_own(plan.system.name) else clocks),
-        "check_every": 20,
-        **{
-            name: exact(round(between(rng, 50, min(most, 10_000))) * US)
-            for name, most in slowest.items()
-        },
-    }
-    chosen = {name: it for name, it in drawn.items() if name == "skew" or rng.random() < 0.5}
-    return replace(
-        plan, options={**plan.options, **{name: it for name, it in chosen.items() if it}}
-    )
+    settings = {**build.settings_of(plan), **plan.tune}
+    skew = exact(round(between(rng, 100, 10_000)) * MS)
+    drawn: dict[str, Any] = {}
+    if not is_own(plan.system.name):
+        allowed = float(settings.get("drift", 0))  # between two clocks
+        drawn = {"drift": floor(1000 * allowed / (2 + allowed)) / 1000, "skew": skew}
+    drawn["check_every"] = 20
+    shortest = min([SECOND, *edges.own_times(plan, settings)]) / US
+    # In that time, a disk has to get through the requests of all clients.
+    for name, most in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
+        drawn[name] = exact(round(between(rng, 50, min(most, 10_000))) * US)
+    chosen = {n: it for n, it in drawn.items() if (n == "skew" or rng.random() < 0.5) and it}
+    return replace(plan, options={**plan.options, **chosen})
 
 
 def _with_option(plan: Plan, name: str, value: Any) -> Plan:

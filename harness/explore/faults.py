@@ -37,6 +37,7 @@ def unpromised(plan: Plan) -> Mapping[str, str]:
 
 
 def is_bound(fault: Named) -> bool:
+    """Whether a fault may only be used with the cluster of the plan that has it."""
     return fault_kind(fault.name) in BOUND or bool(fault.options.get("wipe"))
 
 
@@ -57,7 +58,8 @@ class Faults:
         self._built = built = build.system_of(plan)
         self._is_live = plan.driver == "live"
         self._lasts = LIVE if self._is_live else PROGRAMS if foreign(built) else CORES
-        self._times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
+        times = edges.own_times(plan, {**build.settings_of(plan), **plan.tune})
+        self._times = [time / MS for time in times]
         self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every
         self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))
         self._one = self._focus if len(getattr(built, "services", ())) > 1 else "one"
@@ -90,7 +92,7 @@ class Faults:
             [self._one, *leading, *leading, *(["one-way"] * (kind == "partition"))]
         )
         low, high = self._lasts
-        failover = max([low, *(time / MS for time in self._times if time / MS <= high / 3)])
+        failover = max([low, *(time for time in self._times if time <= high / 3)])
         lasts, rests = (max(failover, high / 10) * rng.uniform(*by) for by in ((1.2, 4), (0.5, 2)))
         times = {"at": _ms(rests + low), "for": _ms(lasts), "every": _ms(lasts + rests)}
         return Named(kind, {"targets": targets, **times})
@@ -110,7 +112,7 @@ class Faults:
 
     def slowness(self) -> Named:
         """All links are slow and uneven, so that the other faults find messages on their way."""
-        delay = between(self._rng, 2, max(3, min([80, *(time / MS for time in self._times)])))
+        delay = between(self._rng, 2, max(3, min([80, *self._times])))
         return self._always(delay=_ms(delay), jitter=_ms(delay), clients=False)
 
     def _always(self, **behaviour: Any) -> Named:
@@ -186,7 +188,7 @@ class Faults:
 
     def _span(self, low: float, high: float) -> float:
         """A time from `low` to about `high` ms, often next to one of the system's own."""
-        return edges.span([time / MS for time in self._times], low, high, self._rng)
+        return edges.span(self._times, low, high, self._rng)
 
 
 def _apart(built: System, rng: Random) -> str | dict[str, list[str]]:
