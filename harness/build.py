@@ -725,10 +725,12 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
     of the user's own is only looked at where the plan is about to run, since that imports it."""
     mistakes: list[tuple[str, str]] = []
     load = built = None
-    if plan.tune and not validate(replace(plan, tune={}, nemesis=()), to_run=to_run):
-        is_known = to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))
-        if is_known and (mistakes := [*compatibility.of_tune(plan, settings_of(plan))]):
-            return mistakes
+    if plan.tune and (to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))):
+        plain = replace(plan, tune={}, nemesis=())
+        with suppress(UserError):  # of the system or workload, which is said below
+            wrong = [*compatibility.of_tune(plan, settings_of(plain))]
+            if wrong and not validate(plain, to_run=to_run):
+                return wrong
     if plan.system.name == SERVICES and _wrong(mistakes, "system", plan):
         return mistakes  # of which all else would say the same again
     if to_run or not is_own(plan.workload.name):

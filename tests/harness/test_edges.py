@@ -218,3 +218,9 @@ def test_a_strangers_plan_with_tune_imports_nothing(
     monkeypatch.syspath_prepend(tmp_path)
     for system, workload in (("stranger:It", "register"), ("raft", "stranger:it")):
         load_plan({"name": "x", "system": system, "workload": workload, "tune": {"spare": 1}})
+
+
+def test_a_wrong_tune_of_a_service_is_named() -> None:
+    system = {"services": {"db": {"etcd": {"nodes": 3}}}}
+    with pytest.raises(PlanError, match="expected a number such as 100000"):
+        plan_of(system, tune={"db snapshot_every": "1s"})
