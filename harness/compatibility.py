@@ -93,7 +93,7 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
         what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
         yield "concurrency", what
     if plan.witnesses and any(op.f for op in plan.ops or ()):
-        yield "witnesses", "`ops` says already who asks what, and where"
+        yield "witnesses", "`ops` already says who asks what, and where"
     elif plan.witnesses and not load.movable:
         what = "'s clients cannot be moved: each has steps of its own"
         yield "witnesses", f"the workload {plan.workload.name}{what}"
