@@ -270,7 +270,7 @@ def check(
     from weaklink.harness.commands import check as commands
 
     if model is None:
-        return commands.check_runs(histories, time_limit, json=json)
+        return commands.check_folders(histories, time_limit, memory_limit, json=json)
     how = commands.terms(
         model,
         time_limit,

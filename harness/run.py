@@ -46,6 +46,7 @@ from weaklink.harness.outcome import (
     wrongs,
 )
 from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
+from weaklink.harness.readers import etcd
 from weaklink.harness.report.notes import one_sided, taken_twice, unable, unread
 from weaklink.harness.secrecy import Secrets
 from weaklink.harness.situations import situations
@@ -128,6 +129,8 @@ def run_plan(
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
         folder.save_history(history, ending.dumps)
+        if plan.workload.name == etcd.WORKLOAD:
+            folder.save_etcd_report(history)
         if has_processes and (why := was_full(folder, ending)):
             ending = replace(ending, unhealthy=(), hindered=(why, *ending.unhealthy))
     is_whole = not (alarm or ending.violation or ending.hindered)

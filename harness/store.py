@@ -116,6 +116,13 @@ class RunFolder:
                 write_json(folder / "state.json", held)
         self.log(f"history saved: {len(history)} lines", history.end)
 
+    def save_etcd_report(self, history: History) -> None:
+        """The history once more, as etcd's robustness tests would have written it."""
+        from weaklink.harness.readers import etcd
+
+        with self._kept(etcd.FOLDER):
+            etcd.write(history, self.path / etcd.FOLDER)
+
     def save_results(self, outcome: RunResult) -> None:
         """Phase three: results.json, whole or not at all, and the `latest` links."""
         self._close()

@@ -22,6 +22,7 @@ from weaklink.workloads.recipes.list_append import list_append
 from weaklink.workloads.recipes.lock import herd, lock
 from weaklink.workloads.recipes.queue import queue
 from weaklink.workloads.register import cas_register, register
+from weaklink.workloads.robustness import robustness
 from weaklink.workloads.sessions import causal, sequential
 from weaklink.workloads.set import set_
 from weaklink.workloads.snapshots import adya, bank, long_fork
@@ -48,6 +49,7 @@ REGISTRY: dict[str, Callable[..., Workload]] = {
     "set": set_,
     "tree": tree,
     "lease-lock": lease_lock,
+    "robustness": robustness,
     "lock": lock,
     "herd": herd,
     "counter": counter,

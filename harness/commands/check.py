@@ -27,6 +27,7 @@ from weaklink.harness.contracts.checker import (
     quoted,
 )
 from weaklink.harness.error import HistoryError, UserError
+from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 from weaklink.harness.op import OK
 from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRONG, worst_across
@@ -43,6 +44,7 @@ STDIN = Path("/dev/stdin")
 ZOOKEEPER = "zookeeper"  # judged by its own guarantee, which is not linearizability
 TRANSACTIONS = ("list-append", "rw-register")  # which touch many keys, and keep a level or not
 STALENESS = "bounded-staleness"  # how far behind reads are
+ETCD = "etcd"  # what a report of its robustness tests is judged by
 JEPSEN = "jepsen:"  # before the name of a workload that is also a model's
 MOST = 3  # anomalies that are shown with their operations; the first line says how many there are
 _EXITS = {VALID: EXIT_OK, INVALID: EXIT_WRONG, UNKNOWN: EXIT_UNKNOWN}
@@ -212,18 +214,60 @@ def _print_result(judged: _Judged, json: bool, pictures: Path | None) -> None:
             say(f"  {line}", err=json)
 
 
-def check_runs(names: Sequence[str], time_limit: str, *, json: bool) -> int:
-    """Judge kept runs by their own plans; the exit code over all. Raises UserError for what is no
-    run: a history alone needs a model."""
+def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, json: bool) -> int:
+    """Judge kept runs by their own plans, and etcd's reports by etcd's promises; the exit code over
+    all. Raises UserError for what is neither: a history alone needs a model."""
     from weaklink.checker.models import MODELS
     from weaklink.harness.commands.again import check_run
+    from weaklink.harness.readers.etcd import is_report
 
     known = ", ".join([*MODELS, ZOOKEEPER, STALENESS, *workloads()])
     for name in names:
         if name == "-" or (Path(name).is_file() and Path(name).name != "plan.yaml"):
             raise UserError(f"{name}: a history needs --model, one of {known}")
-    limit = duration_of("--time-limit", time_limit)
-    return worst_across([check_run(name, limit, json=json) for name in names])
+    limit, memory = duration_of("--time-limit", time_limit), _memory_limit(memory_limit)
+    return worst_across(
+        [
+            _check_report(name, limit, memory, json=json)
+            if is_report(Path(name))
+            else check_run(name, limit, json=json)
+            for name in names
+        ]
+    )
+
+
+def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) -> int:
+    """Judge a report of etcd's robustness tests, and say so; the exit code."""
+    from weaklink.checker.etcd.replay import judge, places
+    from weaklink.checker.search.budget import default_budget
+    from weaklink.harness.readers.etcd import opened
+
+    begun = time.perf_counter()
+    try:
+        with opened(Path(name)) as report, gc_paused():
+            started = time.perf_counter()
+            result = judge(report, default_budget(time_limit, memory_limit))
+    except UserError as error:
+        say(str(error), err=True)
+        if json:
+            say_json(Checked(name, ETCD, UNKNOWN, 0, 0.0, _ms(begun), str(error)))
+        return EXIT_USAGE
+    data, ops = dict(result.data), len(report.operations)
+    broken = tuple(data.pop("broken", ()))
+    checked = Checked(name, ETCD, result.verdict, ops, _ms(started), _ms(begun), result.cause, data)
+    if json:
+        say_json(replace(checked, anomalies=broken))
+        return _EXITS[result.verdict]
+    figures = [
+        several(ops, "op"),
+        *(several(data[f"{w}s"], w) for w in ("revision", "event") if data),
+    ]
+    why = f": {result.headline or result.cause}" if result.cause else ""
+    say(f"{name}: {result.verdict} ({ETCD}, {', '.join(figures)}, {checked.check_ms:.0f} ms){why}")
+    for one in broken:
+        more = f" (the first of {one['times']:,})" if one["times"] > 1 else ""
+        say("\n    ".join([f"  {one['sentence']}{more}", *places(one)]))
+    return _EXITS[result.verdict]
 
 
 class _Judged(Struct):
