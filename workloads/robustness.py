@@ -32,8 +32,8 @@ class Client:
     """Makes the clients' operations, from what the answers so far have shown.
 
     Watches of all keys go on where the last one stopped, so that they see every revision.
-    Compactions stay behind all open watches, and watches begin after the last compaction, or with
-    `watch_compacted` at its very revision."""
+    Other watches never begin at a revision that is compacted, unless `watch_compacted`: older
+    versions of etcd lose a delete there (its issue 18089)."""
 
     def __init__(self, keys: Sequence[int], rng: Random, progress: bool, watch_compacted: bool):
         self._keys, self._rng = [f"key{key}" for key in keys], rng
@@ -54,7 +54,8 @@ class Client:
             return _asked(f, Input("leaseGrant", lease_grant=etcd.Grant(next(self._numbers))))
         if f == "revoke" and self._leases:
             return _asked(f, Input("leaseRevoke", lease_revoke=etcd.Revoke(self._leases[0])))
-        revision = min(self._older(), self._unwatched - 1, *(r - 1 for r in self._watches.values()))
+        begins = () if self._watch_compacted else self._watches.values()
+        revision = min(self._older(), min((self._unwatched, *begins)) - 1)
         if f == "compact" and revision > 0:
             return _asked(f, Input("compact", compact=etcd.Compact(revision)))
         if f == "transact":

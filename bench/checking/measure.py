@@ -19,11 +19,12 @@ from statistics import median
 from typing import TypeVar
 
 import msgspec
+from etcd_dice import large
 from generated import STALE, Shape, generate
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checking.row import Row
+from checking.row import ETCD, Row
 from weaklink import MODELS, check
 from weaklink.harness.contracts.checker import INVALID, Result
 from weaklink.harness.history import History, dump_jsonl
@@ -72,9 +73,12 @@ def load_kernels() -> None:
 
 def measure(row: Row, explain: bool = True) -> Measured:
     """Make the history where it must be made, and measure the row."""
-    load_kernels()
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
+        if row.model == ETCD:
+            _in_child(lambda: large(folder, 1_000_000), 10 * LIMIT_S)
+            return _alone(folder, row.model)
+        load_kernels()
         path = Path(row.paths[0]) if row.paths else _generated(row, folder)
         if row.is_alone:
             return _alone(path, row.model)
@@ -107,7 +111,7 @@ def _write(form: str, ops: Iterable[Op], path: Path) -> None:
             file.write(json.dumps(line, sort_keys=form == "sorted keys") + "\n")
 
 
-def _in_child(work: Callable[[], None], limit: float) -> float:
+def _in_child(work: Callable[[], object], limit: float) -> float:
     """Do it in a fork of this process, so that its memory is its own; how many seconds it took."""
     begun = time.monotonic()
     pid = os.fork()
@@ -217,12 +221,24 @@ print(json.dumps([
 ]))
 """
 
+REPORT = """
+import json, pathlib, resource, sys, time
+from weaklink.checker.etcd.replay import judge
+from weaklink.checker.search.budget import Unlimited
+from weaklink.harness.readers.etcd import opened
+with opened(pathlib.Path(sys.argv[1])) as report:
+    result = judge(report, Unlimited())
+print(json.dumps([
+    result.verdict, result.cause, ["replay by revision"],
+    time.process_time() * 1000, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10,
+]))
+"""
+
 
 def _alone(path: Path, model: str) -> Measured:
     """From the file to the verdict, in a new Python; `read_ms` is all of it."""
-    done = subprocess.run(
-        [sys.executable, "-c", ALONE, str(path), model], capture_output=True, text=True, check=False
-    )
+    words = [sys.executable, "-c", REPORT if model == ETCD else ALONE, str(path), model]
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode:
         return Measured("none", done.stderr[-300:])
     verdict, cause, algorithms, ms, mb = json.loads(done.stdout)

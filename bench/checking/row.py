@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from weaklink.harness.contracts.checker import INVALID, VALID
 
 MINUTE = 60_000.0  # ms that any row may take
+ETCD = "etcd"  # the model of the row that is a report of etcd's robustness tests
 FORMS = ("json.dumps", "sorted keys", "more keys", "no times")  # of files that others write
 SIZES = {1_000: "1k", 10_000: "10k", 100_000: "100k"}
 TIMES_FASTER, WORTH_BEATING = 20, 20.0  # than Porcupine, where it took over so many ms
@@ -68,6 +69,8 @@ def rows() -> Iterator[Row]:
         row = _row({}, Shape(ops, 10))
         yield replace(row, name=f"{row.name}, {form}", form=form, is_quick=True)
     yield from _million()
+    name = "1,000,000 ops, a report of etcd with three watches of all keys, from the folder"
+    yield Row(name, ETCD, VALID, most=None, most_read=MINUTE, is_alone=True, is_quick=False)
 
 
 def _etcd() -> Iterator[Row]:

@@ -21,6 +21,7 @@ from weaklink.checker.etcd.timeline import NEVER, Timeline
 from weaklink.checker.etcd.watch import Told
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.error import UserError
+from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 from weaklink.harness.readers.etcd import (
     DELETE,
@@ -63,7 +64,8 @@ def judge(report: Report, budget: Budget) -> Result:
     the first finding of each promise (finding.told). Raises UserError for what cannot be read."""
     replay = _Replay(report, budget)
     try:
-        undecided = replay.run()
+        with gc_paused():
+            undecided = replay.run()
     except _Expired as limit:
         undecided = str(limit)
         if replay.has_gone_back:
@@ -112,9 +114,9 @@ class _Replay:
         self._keep([*line.findings, *line.out_of_order()])
         watches = self._told = Told(self._report, line.writer, self._tick)
         self._keep(watches.read())
+        if "linearizable" not in self.first:  # else nothing follows from the times
+            self._keep(line.reach(watches.newest[0]))
         self._last = min(max(line.newest[0], watches.newest[0]), line.most)
-        self._reached = self._last + len(line.unanswered)
-        self._keep(line.miscompacted(line.earliest({}), self._reached))
         self.figures = {
             "revisions": self._last,
             "unanswered_writes": len(line.unanswered),
@@ -136,7 +138,8 @@ class _Replay:
 
     def _keep(self, findings: Iterable[Finding]) -> None:
         for finding in findings:
-            self.first.setdefault(finding.promise, finding)
+            if finding.revision < self.first.setdefault(finding.promise, finding).revision:
+                self.first[finding.promise] = finding
             self.times[finding.promise] += 1
 
     def _begins_empty(self) -> bool:
@@ -214,7 +217,7 @@ class _Replay:
         """What is wrong with the times, now that the gaps have been filled."""
         line = self._line
         earliest = line.earliest(self._makers)
-        yield from line.miscompacted(earliest, self._reached)
+        yield from line.miscompacted(earliest, self._last)
         for number, request in line.unanswered.items():
             revision = self._made.get(number)
             if revision or _always_writes(request):  # it may also come after all others
@@ -228,14 +231,15 @@ class _Replay:
     def _read(self, revision: int) -> Finding | None:
         """Judge all that found this revision. Returns a finding that is not sure."""
         line = self._line
-        unsure = [n for n in line.unsure.get(revision, ()) if n not in self._made]
-        for number in (*line.readers.get(revision, ()), *unsure):
+        numbers = line.readers.get(revision, [])
+        if revision in line.unsure:
+            numbers = numbers + [n for n in line.unsure[revision] if n not in self._made]
+        for number in numbers:
             self._tick()
-            wrong = self._redo(number, revision)
-            self._store.rewind(revision)
-            if wrong and not wrong[1]:
-                return wrong[0]
-            if wrong:
+            if wrong := self._redo(number, revision):
+                self._store.rewind(revision)
+                if not wrong[1]:
+                    return wrong[0]
                 self._keep([wrong[0]])
         return None
 

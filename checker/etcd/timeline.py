@@ -13,16 +13,21 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from itertools import accumulate
 
+import numpy as np
+
 from weaklink.checker.etcd.finding import Finding
 from weaklink.harness.readers.etcd import (
     COMPACTED,
     FUTURE,
     PUT,
     Compact,
+    Done,
     Grant,
     Operation,
+    Output,
     Range,
     Report,
+    Request,
     Revoke,
     Txn,
 )
@@ -56,37 +61,52 @@ class Timeline:
         for number in range(count):
             tick()
             self._add(number, report.operation(number))
-        self._latest = array("q", [EVER]) * (2 * self.most + 2)  # the last call of each moment
-        first = array("q", [NEVER]) * (2 * self.most + 3)
-        for number, moment in enumerate(self.moment):
-            if moment:
-                self._latest[moment] = max(self._latest[moment], self.call[number])
-                if number not in self._future:
-                    first[moment] = min(first[moment], self.returned[number])
+        self._latest = np.full(2 * self.most + 3, EVER)  # the last call of each moment
+        np.maximum.at(self._latest, self.moment, self.call)
+        self._latest[0] = EVER
+        first = np.full(2 * self.most + 3, NEVER)
+        np.minimum.at(first, self.moment, self.returned)
         for revision, number in self._compactions:
             moment = self._found(revision)
             first[moment] = min(first[moment], self.returned[number])
         # By when each moment was over: the first return of an operation there or later.
-        self.deadline = array("q", accumulate(reversed(first), min))[::-1]
+        self.deadline = array("q", np.minimum.accumulate(first[::-1])[::-1].tobytes())
 
-    def out_of_order(self) -> Iterator[Finding]:
-        """Operations that were called after one of a later moment had returned."""
-        first = True
-        for number, moment in enumerate(self.moment):
-            if moment and self.call[number] > (deadline := self.deadline[moment + 1]):
-                yield self._too_old(number, self._returned_at(deadline, moment) if first else None)
-                first = False
+    def out_of_order(self) -> list[Finding]:
+        """The first operation that was called after one of a later moment had returned, as often as
+        there are such operations."""
+        late = [
+            (moment, self.call[number], number)
+            for number, moment in enumerate(self.moment)
+            if moment and self.call[number] > self.deadline[moment + 1]
+        ]
+        return [self._too_old(min(late)[2])] * len(late) if late else []
 
     def earliest(self, makers: Mapping[int, int]) -> array[int]:
         """For each moment, the last call of an operation there or earlier. `makers` are the
         operations that are taken to have made revisions, by revision."""
-        latest = self._latest[:]
+        latest = self._latest.copy()
         for revision, number in makers.items():
             latest[2 * revision] = self.call[number]
-        return array("q", accumulate(latest, max))
+        return array("q", np.maximum.accumulate(latest).tobytes())
+
+    def reach(self, watched: int) -> list[Finding]:
+        """What is wrong with compactions, whoever made the revisions. A refusal may need an
+        unanswered compaction of a revision that nobody saw, nor `watched`: that becomes the
+        `newest`."""
+        earliest, seen = self.earliest({}), max(self.newest[0], watched)
+        wrong = [*self.miscompacted(earliest, seen)]
+        beyond = sorted(one for one in self._compactions if seen < one[0] <= self.most)
+        if not (wrong and beyond) or any(self.miscompacted(earliest, beyond[-1][0])):
+            return wrong
+        enough = bisect_left(
+            beyond, True, key=lambda at: not any(self.miscompacted(earliest, at[0]))
+        )
+        self.newest = beyond[enough]
+        return []
 
     def miscompacted(self, earliest: array[int], reached: int) -> Iterator[Finding]:
-        """What is wrong with compactions, if the store cannot have gone beyond revision `reached`.
+        """What is wrong with compactions, if the store did not go beyond revision `reached`.
 
         Each is taken to happen as early as it can: after its own revision, after lower compactions,
         and after all reads that were served below it."""
@@ -127,72 +147,76 @@ class Timeline:
         request, out = op.input.request, op.output
         is_lost = out.persisted or out.partial_response  # its answer; the request took effect
         revision = out.persisted_revision or out.revision
-        is_unsure = bool(out.error) and not (is_lost and revision > 0)
-        has_end = not out.error and op.returned >= op.call
+        is_unknown = out.error and not (is_lost and revision > 0)
         self.call.append(op.call)
-        self.returned.append(op.returned if has_end else NEVER)
+        self.returned.append(NEVER if out.error or op.returned < op.call else op.returned)
         self.moment.append(0)
-        self.answers += not (is_unsure or request is None)
+        if request is None:
+            return
+        self.answers += not is_unknown
         if out.client_error:
-            if isinstance(request, Range | Compact):
+            if isinstance(request, (Range, Compact)):
                 self._add_refused(number, request, out.client_error)
-        elif isinstance(request, Compact):
+            return
+        if type(request) is Compact:
             if is_lost:  # it may have been refused
                 self.returned[number] = NEVER
             self._compactions.append((request.revision, number))
             if self.returned[number] < NEVER and request.revision > self.newest[0]:
                 self.newest = request.revision, number
-        elif request is not None:
-            if isinstance(request, Grant | Revoke):
-                leases = self.grants if isinstance(request, Grant) else self.revokes
-                leases[request.lease].append(number)
-            if not is_unsure and revision > 0:
-                self._add_answered(number, op, revision, is_lost)
-            elif not (is_unsure or is_lost) and isinstance(request, Range | Txn):
-                self.findings.append(Finding("revision", 0, "an answer has no revision", (number,)))
-            elif isinstance(request, Txn | Revoke):
-                self.unanswered[number] = request
+            return
+        if type(request) is Grant:
+            self.grants[request.lease].append(number)
+        elif type(request) is Revoke:
+            self.revokes[request.lease].append(number)
+        if not is_unknown and revision > 0:
+            self._add_answered(number, request, None if is_lost else out, revision)
+        elif not (is_unknown or is_lost) and isinstance(request, (Range, Txn)):
+            self._wrong(0, "an answer has no revision", number)
+        elif isinstance(request, (Txn, Revoke)):
+            self.unanswered[number] = request
 
     def _add_refused(self, number: int, request: Range | Compact, error: str) -> None:
         if COMPACTED in error:
             self._refused.append((request.revision + isinstance(request, Range), number))
-        elif FUTURE in error:
+        elif FUTURE in error:  # at the moment before that revision, or at any earlier one
             self._future[number] = request.revision
-            self.moment[number] = self._found(request.revision - 1)
+            self.moment[number], self.returned[number] = self._found(request.revision - 1), NEVER
             if request.revision <= 1:
-                what = f"revision {request.revision} was refused as a future revision"
-                self.findings.append(Finding("revision", 1, what, (number,)))
+                self._wrong(1, f"revision {request.revision} was refused as a future one", number)
 
-    def _add_answered(self, number: int, op: Operation, revision: int, is_lost: bool) -> None:
-        request, done = op.input.request, op.output.txn
+    def _add_answered(
+        self, number: int, request: Request, out: Output | None, revision: int
+    ) -> None:
+        """An operation whose revision is known; `out` is None where the rest of its answer is
+        lost."""
         if revision > self.newest[0]:
             self.newest = revision, number
-        self.moment[number] = self._found(revision)
-        if isinstance(request, Range):
+        self.moment[number] = 2 * revision + 1 if revision < self.most else 2 * self.most + 1
+        if type(request) is Txn and out:
+            if not _has_written(request, out.txn):
+                self.readers[revision].append(number)
+                return
+            self.moment[number] -= revision < self.most
+            if revision == 1:
+                self._wrong(1, "a write did not raise the revision", number)
+            elif (other := self.writer.setdefault(revision, number)) != number:
+                both = sorted((number, other), key=self.call.__getitem__, reverse=True)
+                self._wrong(revision, f"two writes got revision {revision}", *both)
+        elif type(request) is Range:
             if request.revision > revision:
                 what = f"revision {request.revision} was read while the store was at {revision}"
-                self.findings.append(Finding("revision", revision, what, (number,)))
-            elif not is_lost:
-                self.readers[request.revision if request.revision > 0 else revision].append(number)
-                if request.revision > 0:
-                    self._served.append((request.revision, number))
-        elif isinstance(request, Revoke) or (is_lost and isinstance(request, Txn)):
-            self.unsure[revision].append(number)
-        elif isinstance(request, Txn):
-            is_write = done is not None and (
-                any([step.type == PUT for step in request.branch(done.failure)])
-                or any([result.deleted for result in done.results or ()])
-            )
-            if not is_write:
+                self._wrong(revision, what, number)
+            elif out and request.revision > 0:
+                self.readers[request.revision].append(number)
+                self._served.append((request.revision, number))
+            elif out:
                 self.readers[revision].append(number)
-            elif revision == 1:
-                what = "a write did not raise the revision"
-                self.findings.append(Finding("revision", 1, what, (number,)))
-            elif (other := self.writer.setdefault(revision, number)) != number:
-                what = f"two writes got revision {revision}"
-                both = sorted((number, other), key=self.call.__getitem__, reverse=True)
-                self.findings.append(Finding("revision", revision, what, tuple(both)))
-            self.moment[number] -= is_write and revision < self.most
+        elif type(request) is not Grant:
+            self.unsure[revision].append(number)
+
+    def _wrong(self, revision: int, what: str, *numbers: int) -> None:
+        self.findings.append(Finding("revision", revision, what, numbers))
 
     def _found(self, revision: int) -> int:
         """The moment of operations that found this revision."""
@@ -202,17 +226,15 @@ class Timeline:
         """An operation that returned at this time, and shows a later moment than `after`."""
         later = [n for revision, n in self._compactions if self._found(revision) > after]
         later += [n for n, moment in enumerate(self.moment) if moment > after]
-        return next(n for n in later if self.returned[n] == time and n not in self._future)
+        return next(n for n in later if self.returned[n] == time)
 
-    def _too_old(self, number: int, other: int | None) -> Finding:
-        """Only the first such finding is shown, so only that one needs the `other` operation."""
-        revision = self.moment[number] // 2
-        if other is None:
-            return Finding("linearizable", revision, "")
+    def _too_old(self, number: int) -> Finding:
+        moment = self.moment[number]
+        revision, other = moment // 2, self._returned_at(self.deadline[moment + 1], moment)
         op, before = self._report.operation(number), self._report.operation(other)
         compact, out = before.input.compact, before.output
         known = compact.revision if compact else out.persisted_revision or out.revision
-        needed = known + (self.moment[number] % 2 == 0)
+        needed = known + (moment % 2 == 0)
         got = f"revision {revision}"
         if number in self._future:
             got = f"the refusal of {self._future[number]} as a future revision"
@@ -225,3 +247,11 @@ class Timeline:
             expected=f"revision {needed} or later",
             got=got,
         )
+
+
+def _has_written(txn: Txn, done: Done | None) -> bool:
+    """Whether a transaction changed something, by its own answer."""
+    for step in txn.branch(done.failure) if done else ():
+        if step.type == PUT:
+            return True
+    return any(result.deleted for result in (done and done.results) or ())

@@ -8,7 +8,7 @@ did. So each watch is read twice.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import groupby, islice
 from operator import attrgetter
 
@@ -50,112 +50,95 @@ class Told:
 
     def _read(self, number: int) -> Finding | None:
         asked, responses = self._report.watch(number)
-        keys = Watched(asked.key, with_prefix=asked.with_prefix)
         last = progress = 0  # revisions of the last event, and of the last notification
-        sights: list[tuple[int, Sight, int]] = []
-        newest = self.newest
+        keys: set[str] = set()  # of the last revision, in this response
+        seen: dict[tuple[int, int], list[Event]] = defaultdict(list)  # by revision and response
+        newest, start = self.newest, max(asked.revision, 2)
         for nth, response in enumerate(responses, 1):
             self._tick()
-            for revision, group in groupby(response.events or (), _REVISION):
-                events = list(group)
-                self.events += len(events)
-                self._says_create |= events[0].is_create is not None
-                wrong = self._misplaced(number, nth, asked, events, last, progress)
-                if wrong:
-                    return Finding(wrong[0], revision, wrong[1], (), (number, nth), wrong[2])
-                if revision not in self._answered:
-                    sights.append((revision, (keys, frozenset(map(_effect, events))), nth))
+            keys.clear()
+            for event in response.events or ():
+                revision = event.revision
+                if revision > last:
+                    keys.clear()
+                is_next = revision > last or (revision == last and keys and event.key not in keys)
+                if not (is_next and progress < revision >= start and asked.covers(event.key)):
+                    return self._misplaced(number, nth, asked, event, last, progress)
+                keys.add(event.key)
                 last = revision
+                self.events += 1
+                self._says_create |= event.is_create is not None
+                if revision not in self._answered:
+                    seen[revision, nth].append(event)
             if response.is_progress_notify:
                 if response.revision < max(last, progress):
-                    before = (
-                        f"an event of revision {last}" if last > progress else f"one for {progress}"
-                    )
-                    what = f"a progress notification for revision {response.revision} came after {before}"
+                    what = f"a progress notification for revision {response.revision} came after "
+                    what += f"an event of {last}" if last > progress else f"one for {progress}"
                     return Finding("bookmarkable", response.revision, what, (), (number, nth))
                 progress = response.revision
             if last > newest[0] or progress > newest[0]:
-                newest = max(last, progress), (number, nth)
-        self.newest = newest
-        for revision, sight, nth in sights:
+                newest = (last if last > progress else progress), (number, nth)
+        self.newest, covered = newest, Watched(asked.key, with_prefix=asked.with_prefix)
+        for (revision, nth), events in seen.items():
+            sight = covered, frozenset(map(_effect, events))
             self.sights[revision].setdefault(sight, (number, nth))
         return None
 
     def _misplaced(
-        self, number: int, nth: int, asked: Watched, events: list[Event], last: int, progress: int
-    ) -> tuple[str, str, str] | None:
-        """The promise that events of one revision break by coming here; how, and for which key."""
-        revision = events[0].revision
-        keys: set[str] = set()
-        for event in events:
-            if not asked.covers(event.key):
-                promise, how = "filter", f"came to a watch of {quoted(asked.key)}"
-            elif event.key in keys or (revision <= last and self._count(number, nth, event) > 1):
-                promise, how = "unique", "came twice"
-            elif revision < last:
-                promise, how = "ordered", f"came after an event of revision {last}"
-            elif revision == last:
-                promise, how = "atomic", "came in a later response than the rest of that revision"
-            elif revision <= progress:
-                promise, how = "bookmarkable", f"came after a progress notification for {progress}"
-            elif revision < max(asked.revision, 2):
-                promise, how = "resumable", f"came to a watch from revision {asked.revision}"
-            else:
-                keys.add(event.key)
-                continue
-            return promise, f"{change(*_effect(event))} of revision {revision} {how}", event.key
-        return None
-
-    def _count(self, number: int, responses: int, event: Event) -> int:
-        """How often a watch was told of this change in its first responses."""
-        return sum(
-            (other.key, other.revision) == (event.key, event.revision)
-            for response in islice(self._report.watch(number)[1], responses)
-            for other in response.events or ()
-        )
+        self, number: int, nth: int, asked: Watched, event: Event, last: int, progress: int
+    ) -> Finding:
+        """Why an event cannot come in this response."""
+        revision = event.revision
+        so_far = islice(self._report.watch(number)[1], nth)
+        told = (other for response in so_far for other in response.events or ())
+        if not asked.covers(event.key):
+            promise, how = "filter", f"came to a watch of {quoted(asked.key)}"
+        elif sum((other.key, other.revision) == (event.key, revision) for other in told) > 1:
+            promise, how = "unique", "came twice"
+        elif revision < last:
+            promise, how = "ordered", f"came after an event of revision {last}"
+        elif revision < max(asked.revision, 2):
+            promise, how = "resumable", f"came to a watch from revision {asked.revision}"
+        elif revision == last:
+            promise, how = "atomic", "came in a later response than the rest of that revision"
+        else:
+            promise, how = "bookmarkable", f"came after a progress notification for {progress}"
+        what = f"{change(*_effect(event))} of revision {revision} {how}"
+        return Finding(promise, revision, what, (), (number, nth), event.key)
 
     def _compare(self, number: int, log: Log) -> Finding | None:
         asked, responses = self._report.watch(number)
-        due = asked.revision if asked.revision > 0 else None  # the next revision to be told of
-        promise = "resumable" if due else "reliable"
+        due = max(asked.revision, 0)  # the next revision to be told of; 0 where any may be
         for nth, response in enumerate(responses, 1):
             self._tick()
-            told = [(r, list(group)) for r, group in groupby(response.events or (), _REVISION)]
-            if response.is_progress_notify:
-                told.append((response.revision + 1, []))
-            for revision, events in told:
-                for skipped in range(due or revision, min(revision, len(log))):
-                    for one in log[skipped]:
-                        if asked.covers(one.key):
-                            got = f"progress to revision {response.revision}"
-                            if events:
-                                got = f"{change(*_effect(events[0]))} of revision {revision}"
-                            return Finding(
-                                promise if events else "reliable",
-                                skipped,
-                                f"the watch missed revision {skipped}",
-                                watch=(number, nth),
-                                key=one.key,
-                                expected=change(*one.effect),
-                                got=got,
-                            )
-                if events and revision >= len(log):
+            for revision, events in groupby(response.events or (), _REVISION):
+                if 0 < due < revision and (missed := _next_change(asked, log, due, revision)):
+                    got = f"{change(*_effect(next(events)))} of revision {revision}"
+                    promise = "resumable" if due == asked.revision else "reliable"
+                    return _missed(promise, *missed, got, (number, nth))
+                if revision >= len(log):
                     return None
-                if events and (wrong := self._differs(asked, events, log[revision])):
+                if wrong := self._differs(asked, revision, events, log[revision]):
                     return Finding(wrong[0], revision, wrong[1], (), (number, nth), *wrong[2:])
-                due = max(due or 0, revision + bool(events))
-                promise = "reliable" if events else promise
+                due = revision + 1
+            if response.is_progress_notify:
+                if due and (missed := _next_change(asked, log, due, response.revision + 1)):
+                    got = f"a progress notification for revision {response.revision}"
+                    return _missed("reliable", *missed, got, (number, nth))
+                due = max(due, response.revision + 1)
         return None
 
     def _differs(
-        self, asked: Watched, events: list[Event], changes: tuple[Change, ...]
+        self, asked: Watched, revision: int, events: Iterable[Event], changes: tuple[Change, ...]
     ) -> _Wrong | None:
         """How the events of a revision differ from its changes, whatever their order."""
-        left = {one.key: one for one in changes if asked.covers(one.key)}
-        revision = events[0].revision
+        left = {one.key: one for one in changes}
         for event in events:
             key, one = event.key, left.pop(event.key, None)
-            if one is None or one.effect != _effect(event):
+            value = event.value if event.type == PUT else None
+            if one is None or (
+                (one.new and one.new.value) != value and one.effect != _effect(event)
+            ):
                 expected = change(*one.effect) if one else f"no change of {quoted(key)}"
                 what = f"an event of revision {revision} never happened"
                 return "reliable", what, key, expected, change(*_effect(event))
@@ -167,10 +150,22 @@ class Told:
                 what = f"{change(*one.effect)} of revision {revision} has the wrong IsCreate"
                 said = ("true", "false") if one.old is None else ("false", "true")
                 return "is-create", what, key, *said
-        for one in left.values():
-            what = f"a part of revision {revision} is missing"
-            return "atomic", what, one.key, change(*one.effect), "no such event"
+        for key in left:
+            if asked.covers(key):
+                what = f"a part of revision {revision} is missing"
+                return "atomic", what, key, change(*left[key].effect), "no such event"
         return None
+
+
+def _next_change(asked: Watched, log: Log, first: int, end: int) -> tuple[int, Change] | None:
+    """The first change of a watch's keys from one revision up to another, with its revision."""
+    changes = ((at, one) for at in range(first, min(end, len(log))) for one in log[at])
+    return next(((at, one) for at, one in changes if asked.covers(one.key)), None)
+
+
+def _missed(promise: str, revision: int, one: Change, got: str, watch: tuple[int, int]) -> Finding:
+    what = f"the watch missed revision {revision}"
+    return Finding(promise, revision, what, (), watch, one.key, change(*one.effect), got)
 
 
 def _effect(event: Event) -> Effect:

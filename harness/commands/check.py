@@ -27,7 +27,6 @@ from weaklink.harness.contracts.checker import (
     quoted,
 )
 from weaklink.harness.error import HistoryError, UserError
-from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 from weaklink.harness.op import OK
 from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRONG, worst_across
@@ -244,7 +243,7 @@ def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) 
 
     begun = time.perf_counter()
     try:
-        with opened(Path(name)) as report, gc_paused():
+        with opened(Path(name)) as report:
             started = time.perf_counter()
             result = judge(report, default_budget(time_limit, memory_limit))
     except UserError as error:

@@ -35,6 +35,7 @@ COMPACTED = "mvcc: required revision has been compacted"
 FUTURE = "mvcc: required revision is a future revision"
 LARGEST = 1 << 30  # bytes of one object: a watch has all its responses in one
 _BLOCK = 1 << 20
+_AHEAD = 1 << 14  # bytes that are read at least: the next operations are mostly needed next
 _MOST_OPEN = 200  # files
 _BEGINS = re.compile(rb"\n\{")  # within an indented object, no line begins with a brace
 
@@ -327,6 +328,7 @@ class _Files:
     def __init__(self, folder: Path, name: str) -> None:
         self._paths = _files(folder, name)
         self._open: dict[int, int] = {}  # descriptors, by the number of the file
+        self._ahead: dict[int, tuple[int, bytes]] = {}  # what was read last of each, from where
         self._firsts: list[int] = []  # the number of each file's first object
         self._begins, self._ends = array("q"), array("q")
         for file, path in enumerate(self._paths):
@@ -351,7 +353,12 @@ class _Files:
         size = self._ends[number] - begin
         if size > LARGEST:
             raise UserError(f"{self._paths[file]}: an object is over {LARGEST >> 20:,} MB long")
-        return self._read(file, begin, size)
+        at, ahead = self._ahead.get(file, (0, b""))
+        if not at <= begin <= at + len(ahead) - size:
+            if size > _AHEAD:
+                return self._read(file, begin, size)
+            at, ahead = self._ahead[file] = begin, self._read(file, begin, _AHEAD)
+        return ahead[begin - at : begin - at + size]
 
     def place(self, number: int) -> Place:
         file = bisect_right(self._firsts, number) - 1
@@ -360,6 +367,7 @@ class _Files:
         return Place(str(path), lines + 1, path.parent.name.removeprefix("client-"))
 
     def close(self) -> None:
+        self._ahead.clear()
         while self._open:
             os.close(self._open.popitem()[1])
 
