@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models import MODELS
+from weaklink.checker.models.first import ELEMENTS, VALUES, Filled
 from weaklink.checker.search.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,
@@ -115,9 +116,9 @@ def named(text: str, also: frozenset[str] = frozenset()) -> Any:
     """The model that a text names.
 
     A name of MODELS, perhaps with an argument, as JSON or as plain text: "cas-register:0" is 0 at
-    first, "semaphore:3" has 3 permits. Or "module:Class" (or a function without parameters), for a
-    model of one's own. `also` are other names that the caller knows. Raises UserError that says
-    what is wrong.
+    first, "stack:[1, 2]" holds these, "semaphore:3" has 3 permits. Or "module:Class" (or a function
+    without parameters), for a model of one's own. `also` are other names that the caller knows.
+    Raises UserError that says what is wrong.
 
     >>> type(named("register")).__name__, named("semaphore:3").initial()
     ('Register', 0)
@@ -139,10 +140,11 @@ def _bundled(name: str, more: str) -> Any:
         argument = json.loads(more)
     except ValueError:
         argument = more
-    if not signature(MODELS[name]).parameters:
+    is_filled = name in VALUES or name in ELEMENTS
+    if not is_filled and not signature(MODELS[name]).parameters:
         raise UserError(f"model {name!r} takes no argument, not {more!r}")
     try:
-        return MODELS[name](argument)
+        return Filled(MODELS[name](), argument) if is_filled else MODELS[name](argument)
     except (TypeError, ValueError, AttributeError) as error:
         raise UserError(f"model {name!r} does not take {more!r}: {error}") from error
 

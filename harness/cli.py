@@ -200,7 +200,8 @@ def check(
         list[str],
         typer.Argument(
             metavar="HISTORY...",
-            help="history.jsonl, history.edn, jepsen.log, run folders; - is the standard input",
+            help="history.jsonl, history.edn, jepsen.log, CSV, OpenTelemetry spans, run folders; "
+            "- is the standard input",
         ),
     ],
     model: Annotated[
@@ -222,7 +223,27 @@ def check(
         typer.Option(
             metavar="LEVEL",
             help="transactions: read-committed, snapshot-isolation, serializable, ..., as "
-            "strong-session-LEVEL or strong-LEVEL too; strict-serializable otherwise",
+            "strong-session-LEVEL or strong-LEVEL too; strict-serializable otherwise. Several "
+            "are separated by commas: serializable,linearizable-keys",
+        ),
+    ] = "",
+    allow: Annotated[
+        str,
+        typer.Option(
+            metavar="ANOMALIES",
+            help="transactions: what the database does not promise to avoid, such as internal",
+        ),
+    ] = "",
+    initial: Annotated[
+        str | None,
+        typer.Option(metavar="VALUE", help="what the object holds at first, as JSON: 9, [1, 2]"),
+    ] = None,
+    columns: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME=COLUMN,...",
+            help="CSV and spans: which column or attribute holds what, as in f=verb,value=body; or "
+            "a file with one pair a line. See docs/reference/histories.md",
         ),
     ] = "",
     time_limit: Annotated[str, typer.Option(help="for each history")] = "60s",
@@ -282,6 +303,9 @@ def check(
         unique,
         cas_mismatch,
         level,
+        initial=initial,
+        allow=allow,
+        columns=columns,
     )
     return commands.check(histories, how, json=json, pictures=pictures)
 

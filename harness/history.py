@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from difflib import get_close_matches
 from functools import cached_property
 from itertools import islice
 from operator import gt
@@ -346,7 +348,19 @@ def unreadable(error: Exception, line: bytes, place: str, *, is_cut: bool = Fals
     what = "the last line is cut short" if is_cut else str(error)
     if isinstance(error, RecursionError):
         what = "nested too deeply"
+    elif isinstance(error, msgspec.ValidationError):
+        with suppress(*UNREADABLE):  # else it is no whole line
+            fields = msgspec.json.decode(line)
+            what = f"{error}{_misspelt(str(error), fields)}"
     return HistoryError(f"{place}: {what}: {line[:80].decode(errors='replace')!r}")
+
+
+def _misspelt(error: str, fields: Any) -> str:
+    """Which field may be meant to be the one that is missing, as the end of a sentence."""
+    _, is_missing, name = error.partition("missing required field ")
+    others = [field for field in fields if field not in Op.__struct_fields__] if is_missing else []
+    close = get_close_matches(name.strip("`"), others, n=1)
+    return f" (it has `{close[0]}`)" if close else ""
 
 
 def check_types(ops: list[Op], source: str, lines: Sequence[int] | None = None) -> list[Op]:

@@ -51,7 +51,8 @@ class Transacting:
 def append(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
     """Transactions of one to `most_parts` (4) reads and appends, given to the system as they are.
     Options: `keys` (8), `read_share` (0.5 of the parts), `level` ("strict serializable": what they
-    are judged for). Raises ValueError."""
+    are judged for), `allow` (anomalies that the system does not promise to avoid). Raises
+    ValueError."""
     return _workload("append", "append", rng, options)
 
 
@@ -62,7 +63,8 @@ def rw_register(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Work
 
 
 def _workload(name: str, change: str, rng: Random, options: Mapping[str, Any]) -> Workload:
-    option.known(options, ("keys", "read_share", "most_parts", "level"))
+    option.known(options, ("keys", "read_share", "most_parts", "level", "allow"))
+    judge = Transactions(options.get("level", STRICTEST), allow=options.get("allow", ()))
     client = Transacting(options, rng, change)
     return Workload(
         name=name,
@@ -70,6 +72,6 @@ def _workload(name: str, change: str, rng: Random, options: Mapping[str, Any]) -
         generator=gen.lift(client),
         movable=True,
         final=client.finals(),
-        checkers={"transactions": Transactions(options.get("level", STRICTEST))},
+        checkers={"transactions": judge},
         listable=True,
     )

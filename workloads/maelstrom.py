@@ -279,9 +279,10 @@ def _transactions(name: str, change: str) -> Callable[..., Workload]:
         most_parts: int = 4,
         most_writes: int = 16,
         level: str = STRICTEST,
+        allow: str = "",
     ) -> Workload:
         client = Transacting(rng, change, keys=keys, most_parts=most_parts, most_writes=most_writes)
-        return _workload(name, gen.lift(client), Transactions(level), {"txn"})
+        return _workload(name, gen.lift(client), Transactions(level, allow=allow), {"txn"})
 
     return workload
 

@@ -294,21 +294,18 @@ class MultiRegister(Many):
     name: ClassVar = "multi-register"
 
     def __init__(self, initial: Any = None) -> None:
-        if not isinstance(initial, Mapping):
-            super().__init__(CasRegister(initial))
-            return
-        start = {tag(freeze(key)): (freeze(value),) for key, value in initial.items()}
-        super().__init__(CasRegister(), start)
+        super().__init__(*_starting(CasRegister, initial))
 
 
 class MultiKv(Many):
     """A store with many keys as one object: each is as in the model kv, but that a read of what was
-    never written, or was deleted, is answered null, whatever else is done with that key."""
+    never written, or was deleted, is answered null, whatever else is done with that key. `initial`
+    is as in MultiRegister."""
 
     name: ClassVar = "multi-kv"
 
-    def __init__(self) -> None:
-        super().__init__(_Value())
+    def __init__(self, initial: Any = None) -> None:
+        super().__init__(*_starting(_Value, initial))
 
 
 class _Value(Kv):
@@ -317,6 +314,13 @@ class _Value(Kv):
     def of(self, fs: Iterable[str]) -> Any:
         """A register where only its operations are asked for."""
         return super().of(fs) if set(fs) <= CasRegister.fs | {"refused"} else self
+
+
+def _starting(single: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:
+    """The model of one key, and the states of keys that have a first value of their own."""
+    if not isinstance(initial, Mapping):
+        return single(initial), {}
+    return single(), {tag(freeze(key)): (freeze(value),) for key, value in initial.items()}
 
 
 def _is_txn(value: Any) -> bool:

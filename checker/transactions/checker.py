@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, combinations, islice
 from typing import Any
 
 import numpy as np
+from msgspec.structs import replace
 
+from weaklink.checker.explain import wording
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
-from weaklink.checker.transactions.level import Level, implied, level as named
-from weaklink.checker.transactions.observed import BREAKS, Observed, observed
-from weaklink.checker.transactions.parts import Parts, Unfit, parts
+from weaklink.checker.transactions.level import KEYS, LEVELS, Level, implied, level as named
+from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, observed
+from weaklink.checker.transactions.parts import Parts, Unfit, key_by_key, parts, starting
 from weaklink.checker.transactions.proof import Proof
 from weaklink.harness.contracts.checker import (
     INVALID,
@@ -23,6 +26,7 @@ from weaklink.harness.contracts.checker import (
     Result,
     worst,
 )
+from weaklink.harness.error import nearest
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
 
@@ -30,71 +34,198 @@ STRICTEST = "strict serializable"  # the level that is asked for where none is n
 EXPLAINED = 5  # at most so many anomalies get a picture; the rest are counted
 TRIES = 200  # transactions that are left out to see whether the rest will do
 
+# Reads that show no one version of their key: with them, there would be cycles that say the same.
+TORN = ("unrepeatable", "duplicate-elements", "incompatible-order")
+# What cannot be allowed by its name, and the strongest level that allows it.
+CYCLES = {
+    "G2-item": "snapshot-isolation",
+    "G-nonadjacent": "parallel-snapshot-isolation",
+    "lost-update": "prefix",
+    "G-single": "monotonic-atomic-view",
+    "G1c": "read-uncommitted",
+}
+
 
 class Transactions:
     """The checker `transactions`: does the history keep `level`, by any of its names
-    (checker.transactions.level), or each of several, separated by commas? Operations are
-    transactions over lists or registers (checker.transactions.parts).
+    (checker.transactions.level), or each of several, separated by commas? `linearizable-keys` may
+    be among them. Operations are transactions over lists or registers (checker.transactions.parts).
+
+    `initial` is what registers hold at first, or a map of keys to that. `allow` names anomalies of
+    single reads (observed.BREAKS) that the database does not promise to avoid. Raises ValueError.
 
     Result.data: `models` has the verdict on each level that was decided, `strongest` one that holds
     while none above it is known to ("none" where none holds), `statement` says both, and `names`
-    counts the anomalies by name. Unknown where an operation is no transaction, where it is not
-    known who wrote what one read, or the budget is spent.
+    counts the anomalies by name, `allowed` those that were let pass. Unknown where an operation is
+    no transaction, where it is not known who wrote what one read, or the budget is spent.
     """
 
     name = "transactions"
 
-    def __init__(self, level: str = STRICTEST) -> None:
+    def __init__(
+        self, level: str = STRICTEST, *, initial: Any = None, allow: str | Sequence[str] = ()
+    ) -> None:
         if not isinstance(level, str):
             raise ValueError(f"a level of isolation has a name, not {level!r}")
         self._levels = tuple(dict.fromkeys(map(named, level.split(","))))
+        self._initial = initial
+        names = allow if isinstance(allow, (list, tuple)) else str(allow).split(",")
+        self._allowed = {_allowable(str(name).strip()) for name in names if name}
 
     def check(self, history: History, budget: Budget) -> Result:
         """Valid, invalid with the reads or the cycles that rule the level out, or unknown."""
         try:
             asked = parts(history)
-            seen = observed(asked)
+            if self._initial is None:
+                return self._judged(history, asked, budget)
+            if asked.over_lists and (len(asked.elements) or asked.is_write.any()):
+                return Result(UNKNOWN, "lists are empty at first: a first value is for registers")
+            return self._from_first(history, replace(asked, over_lists=False), budget)
         except Unfit as error:
             return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
-        verdicts = judge_all(seen, budget, self._levels)
+
+    def _from_first(self, history: History, asked: Parts, budget: Budget) -> Result:
+        """Where a first value is written again, a read of it may be of either. The history is
+        invalid if it is so without those reads, or whichever way they are taken."""
+        likely, doubtful = starting(asked, self._initial)
+        certain = self._judged(history, likely, budget, list(doubtful))
+        if certain.verdict != VALID or not doubtful:
+            return certain
+        ways = chain.from_iterable(combinations(doubtful, n) for n in range(len(doubtful) + 1))
+        results = []
+        for others in map(list, islice(ways, TRIES)):
+            value = likely.value.copy()
+            value[others] = [doubtful[read] for read in others]
+            results.append(self._judged(history, replace(likely, value=value), budget))
+            if results[-1].verdict == VALID:
+                return results[-1]
+            if budget.expired():
+                break
+        reads = "some reads may be of the first value, or of a write of the same value"
+        if [result.verdict for result in results].count(INVALID) < 2 ** len(doubtful):
+            return Result(UNKNOWN, f"{reads}; of {len(results)} ways to take them, none fits")
+        note = f"{reads}: it is invalid whichever way they are taken"
+        return replace(results[0], data={**results[0].data, "assumed": [note]})
+
+    def _judged(
+        self, history: History, asked: Parts, budget: Budget, without: Sequence[int] = ()
+    ) -> Result:
+        seen = observed(asked, without)
+        allowed = [flaw for flaw in seen.flaws if flaw.name in self._allowed]
+        flaws = tuple(flaw for flaw in seen.flaws if flaw.name not in self._allowed)
+        without = [*without, *(flaw.read for flaw in allowed if flaw.name in TORN)]
+        seen = replace(_sound(asked, without), flaws=flaws) if allowed else seen
+        levels = [level for level in self._levels if level != KEYS]
+        verdicts = judge_all(seen, budget, levels)
+        if KEYS not in self._levels:  # which forbids them all
+            weaker = {weaker for level in levels for weaker in implied(level)}
+            flaws = tuple(flaw for flaw in flaws if Level(BREAKS[flaw.name]) in weaker)
+        without = [*without, *(flaw.read for flaw in seen.flaws if flaw.name in TORN)]
+        behind = _sound(asked, without) if flaws else seen  # a wrong read must not hide a cycle
+        found = judge_all(behind, budget, levels) if flaws else verdicts
+        cycles = _cycles(history, asked, behind, found, levels, budget)
+        if KEYS in self._levels:
+            each, of_keys = _each_key(history, asked, without, found, budget)
+            verdicts[KEYS] = Verdict(INVALID, KEYS.name) if flaws else each
+            cycles += of_keys
         verdict = worst(verdicts[level].verdict for level in self._levels)
         data = _counted(asked, seen) | _held(verdicts, self._levels)
+        if counts := Counter(flaw.name for flaw in allowed):
+            data["allowed"] = dict(counts)
+            data["statement"] += f" (allowed: {', '.join(f'{n:,} {k}' for k, n in counts.items())})"
         if verdict != INVALID:
             causes = (verdicts[level].cause for level in self._levels)
             return Result(verdict, next(filter(None, causes), None), data)
-        names, anomalies = self._wrong(history, asked, seen, verdicts, budget)
-        cause = anomalies[0].sentence
-        if (more := names.total() - 1) > 0:
-            cause += f" (and {more:,} more anomal{'ies' if more > 1 else 'y'})"
-        return Result(INVALID, cause, data | {"names": dict(names)}, tuple(anomalies))
+        return _invalid(history, asked, flaws, cycles, data)
 
-    def _wrong(
-        self,
-        history: History,
-        asked: Parts,
-        seen: Observed,
-        verdicts: Mapping[Level, Verdict],
-        budget: Budget,
-    ) -> tuple[Counter[str], list[Anomaly]]:
-        """How many anomalies there are by name, and some of them told: first a read of each kind
-        that is wrong by itself, then a cycle for each of the weakest levels that are broken."""
-        broken = [level for level in self._levels if verdicts[level].verdict == INVALID]
-        weaker = {weaker for level in broken for weaker in implied(level)}
-        cycles = [
-            Explanation(history, asked).cycle(fewest(seen, verdict.proof, level, budget), level)
-            for level, verdict in verdicts.items()
-            if level in weaker and verdict.proof and not _is_broken(implied(level)[1:], verdicts)
-        ]
-        cycles = list({(drawn.kind, drawn.edges): drawn for drawn in reversed(cycles)}.values())[
-            ::-1
-        ]
-        flaws = [flaw for flaw in seen.flaws if Level(BREAKS[flaw.name]) in weaker]
-        firsts = list({flaw.name: flaw for flaw in reversed(flaws)}.values())
-        others = [flaw for flaw in flaws if flaw not in firsts]
-        rest = others[: max(EXPLAINED - len(firsts) - len(cycles), 0)]
-        reads = [Explanation(history, asked).flaw(flaw) for flaw in (*firsts, *rest)]
-        names = Counter([*(flaw.name for flaw in flaws), *(drawn.kind for drawn in cycles)])
-        return names, [*reads[: len(firsts)], *cycles, *reads[len(firsts) :]]
+
+def _allowable(name: str) -> str:
+    """The name of an anomaly that can be allowed, as BREAKS has it. Raises ValueError."""
+    known = {each.lower(): each for each in (*BREAKS, *CYCLES)}.get(name.lower())
+    if known in CYCLES:
+        raise ValueError(f"to allow {known}, ask for a weaker level, such as {CYCLES[known]}")
+    if known is None:
+        raise ValueError(f"cannot allow {name!r}: {nearest(name, list(BREAKS))}")
+    return known
+
+
+def _sound(asked: Parts, without: Sequence[int]) -> Observed:
+    """What came of transactions, as if no read were wrong by itself."""
+    return replace(observed(asked, without), flaws=())
+
+
+def _cycles(
+    history: History,
+    asked: Parts,
+    seen: Observed,
+    verdicts: Mapping[Level, Verdict],
+    levels: Sequence[Level],
+    budget: Budget,
+) -> list[Anomaly]:
+    """A cycle for each of the weakest levels that are broken, among those that `levels` imply."""
+    weaker = {weaker for level in levels for weaker in implied(level)}
+    cycles = [
+        Explanation(history, asked).cycle(fewest(seen, verdict.proof, level, budget), level)
+        for level, verdict in verdicts.items()
+        if level in weaker and verdict.proof and not _is_broken(implied(level)[1:], verdicts)
+    ]
+    return list({(drawn.kind, drawn.edges): drawn for drawn in reversed(cycles)}.values())[::-1]
+
+
+def _each_key(
+    history: History,
+    asked: Parts,
+    without: Sequence[int],
+    verdicts: Mapping[Level, Verdict],
+    budget: Budget,
+) -> tuple[Verdict, list[Anomaly]]:
+    """Whether each key by itself is linearizable, and a cycle where one is not."""
+    strict = named(STRICTEST)
+    if verdicts[strict].verdict == VALID:
+        return verdicts[strict], []
+    apart, order = key_by_key(asked)
+    seen = _sound(apart, np.flatnonzero(np.isin(order, without)).tolist())
+    verdict = judge(seen, strict, budget)
+    if verdict.proof:
+        proof = fewest(seen, verdict.proof, strict, budget)
+        return verdict, [Explanation(history, apart).cycle(proof, KEYS)]
+    return verdict, []
+
+
+def _invalid(
+    history: History,
+    asked: Parts,
+    flaws: Sequence[Flaw],
+    cycles: Sequence[Anomaly],
+    data: dict[str, Any],
+) -> Result:
+    """All anomalies counted by name, and some of them told: first a read of each kind that is wrong
+    by itself, then the cycles."""
+    firsts = list({flaw.name: flaw for flaw in reversed(flaws)}.values())
+    others = [flaw for flaw in flaws if flaw not in firsts]
+    rest = others[: max(EXPLAINED - len(firsts) - len(cycles), 0)]
+    reads = [Explanation(history, asked).flaw(flaw) for flaw in (*firsts, *rest)]
+    anomalies = (*reads[: len(firsts)], *cycles, *reads[len(firsts) :])
+    names = Counter([*(flaw.name for flaw in flaws), *(drawn.kind for drawn in cycles)])
+    cause = anomalies[0].sentence
+    if (more := names.total() - 1) > 0:
+        cause += f" (and {more:,} more anomal{'ies' if more > 1 else 'y'})"
+    return Result(INVALID, cause, data | {"names": dict(names)} | _hints(asked, flaws), anomalies)
+
+
+def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:
+    """What else can be asked, where the history looks as if that was meant."""
+    hints = []
+    unwritten = [flaw.read for flaw in flaws if flaw.name in ("phantom", "future-read")]
+    if unwritten and not asked.over_lists and not asked.first:
+        keys = asked.key[unwritten]
+        nulls = ~asked.is_write & (asked.value == 0) & (asked.outcome[asked.txn] == TYPES.index(OK))
+        if not np.isin(keys, asked.key[nulls]).any():
+            first = wording.value(asked.told(unwritten[0]))
+            hints.append(f"if registers held {first} at first, give it with --initial")
+    if any(flaw.name == "internal" for flaw in flaws):
+        hints.append("if transactions need not see their own writes, say --allow internal")
+    return {"hints": hints} if hints else {}
 
 
 def fewest(observed: Observed, proof: Proof, level: Level, budget: Budget) -> Proof:
@@ -136,7 +267,7 @@ def _counted(asked: Parts, seen: Observed) -> dict[str, Any]:
 
 def _held(verdicts: Mapping[Level, Verdict], asked: Sequence[Level]) -> dict[str, Any]:
     """Which levels held, see Transactions."""
-    held = [level for level, verdict in verdicts.items() if verdict.verdict == VALID]
+    held = [level for level in LEVELS if verdicts[level].verdict == VALID]
     below = {weaker for level in held for weaker in implied(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")
     words = {INVALID: "not {}", UNKNOWN: "whether {} is not known"}
@@ -144,6 +275,8 @@ def _held(verdicts: Mapping[Level, Verdict], asked: Sequence[Level]) -> dict[str
     denials = [words[verdicts[level].verdict].format(level.name) for level in missed]
     kept = " and ".join(level.name for level in asked if level not in missed) or strongest
     statement = ", ".join([*denials, *([f"but {kept}"] if held else [])]) if denials else strongest
+    if KEYS in asked and not denials and strongest != STRICTEST:
+        statement = f"{strongest} and {KEYS.name}" if held else KEYS.name
     decided = {
         level.name: verdict.verdict
         for level, verdict in verdicts.items()

@@ -176,9 +176,9 @@ class Explanation:
         """Which transactions the names stand for, but for the first ones, which are known."""
         who = []
         for txn, named in list(self._named.items())[known:]:
-            at = self._history.ops[int(self._parts.at[txn])].time
-            when = f" at {show(at)}" if self._history.timed else ""
-            who.append(f"{named} is process {self._parts.process[txn]}{when}")
+            op = self._history.ops[int(self._parts.at[txn])]
+            when = f" at {show(op.time)}" if self._history.timed else ""
+            who.append(f"{named} is process {op.process}{when}")
         return f" ({', '.join(who)})" if who else ""
 
     def _drawn(
@@ -302,7 +302,8 @@ class Explanation:
 
     def _read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
         """What a transaction read of a key from this writer: the value, and what that wrote."""
-        wrote = {plain(value) for value in self._wrote(writer, key)} if writer >= 0 else {None}
+        first = self._parts.first[key] if self._parts.first else None
+        wrote = set(map(plain, self._wrote(writer, key) if writer >= 0 else [first]))
         for read in self._parts.of(reader):
             if self._parts.key[read] == key and not self._parts.is_write[read]:
                 element = self._last(read)
@@ -320,8 +321,12 @@ class Explanation:
         """A list without what its reader had appended itself."""
         parts, value = self._parts, self._parts.told(read) or ()
         before = range(parts.of(int(parts.txn[read])).start, read)
-        own = sum(1 for i in before if parts.is_write[i] and parts.key[i] == parts.key[read])
-        return value[: len(value) - own]
+        own = [
+            plain(parts.told(i))
+            for i in before
+            if parts.is_write[i] and parts.key[i] == parts.key[read]
+        ]
+        return [element for element in value if plain(element) not in own] if own else value
 
     def _wrote(self, txn: int, key: int) -> list[Any]:
         parts = self._parts

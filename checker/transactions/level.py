@@ -66,6 +66,7 @@ ALIASES = {
     SERIALIZABLE: ("pl-3", "serializability", "conflict serializable"),
 }
 STRICT = ("strict", "strict serializable", "strict serializability", "pl ss")
+EACH_KEY = ("linearizable keys", "linearizable for each key")
 
 PLAIN, SESSION, STRONG = "", "strong session", "strong"
 
@@ -98,6 +99,7 @@ class Level(Struct, frozen=True):
 
 
 LEVELS = tuple(Level(name, order) for order in (PLAIN, SESSION, STRONG) for name in WEAKER)
+KEYS = Level(EACH_KEY[1])  # none of these: it neither follows from serializable nor implies it
 
 
 def level(name: str) -> Level:
@@ -112,11 +114,13 @@ def level(name: str) -> Level:
     words = _words(name)
     if words in STRICT:
         return Level(SERIALIZABLE, STRONG)
+    if words in EACH_KEY:
+        return KEYS
     for order in (SESSION, STRONG, PLAIN):
         rest = words.removeprefix(order).strip()
         if words.startswith(order) and rest in _NAMES:
             return Level(_NAMES[rest], order)
-    known = [each.name for each in LEVELS]
+    known = [*(each.name for each in LEVELS), EACH_KEY[0]]
     raise ValueError(f"unknown level {name!r}: {nearest(name, known)}")
 
 

@@ -90,11 +90,11 @@ class Observed(Struct, frozen=True):
         )
 
 
-def observed(parts: Parts) -> Observed:
-    """What came of transactions. Raises Unfit where it is not known whom one read, since two may
-    have written the value."""
+def observed(parts: Parts, without: Sequence[int] = ()) -> Observed:
+    """What came of transactions, `without` the reads at these places. Raises Unfit where it is not
+    known whom one read, since two may have written the value."""
     with gc_paused():
-        return _Reader(parts).observed()
+        return _Reader(parts).observed(without)
 
 
 class _Reader:
@@ -107,10 +107,12 @@ class _Reader:
         self.happened = parts.outcome == TYPES.index(OK)
         self.flaws: list[Flaw] = []
 
-    def observed(self) -> Observed:
+    def observed(self, without: Sequence[int]) -> Observed:
         """Find out who read what from whom, and which reads are wrong by themselves."""
         parts, after = self.parts, self.after
-        reads = np.flatnonzero(~parts.is_write & self.happened[parts.txn])
+        is_read = ~parts.is_write & self.happened[parts.txn]
+        is_read[list(without)] = False
+        reads = np.flatnonzero(is_read)
         writes = np.flatnonzero(parts.is_write)
         self.version = np.full(len(parts.txn), -1)
         self.version[writes] = self._versions(writes, parts.value[writes])
@@ -339,10 +341,11 @@ def lists(parts: Parts, reads: Column, before: Column, after: Column) -> Lists:
             own.append(int(parts.value[write]))
             write = int(before[write])
         end = int(first[j] + size[j])
-        size[j] -= len(own)
-        if size[j] < 0 or parts.elements[end - len(own) : end].tolist() != own[::-1]:
+        if size[j] >= len(own) and parts.elements[end - len(own) : end].tolist() == own[::-1]:
+            size[j] -= len(own)
+        else:  # without any of its own elements, it still shows what others had done
             flaws.append(Flaw("internal", int(reads[j]), other=int(before[reads[j]])))
-            is_good[j] = False
+            is_good[j] = set(own).isdisjoint(parts.elements[first[j] : end].tolist())
     reads, size, first = reads[is_good], size[is_good], first[is_good]
     for j in np.flatnonzero((after[reads] >= 0) & (size > 1)).tolist():
         element = parts.value[after[reads[j]]]

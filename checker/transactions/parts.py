@@ -7,12 +7,13 @@ what was read in place of the nulls.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from itertools import chain, count
 from typing import Any
 
 import numpy as np
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.explain import wording
@@ -20,7 +21,7 @@ from weaklink.checker.model import freeze, tag
 from weaklink.harness.columns import ABSENT, MOST, NULL, HistoryColumns
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
-from weaklink.harness.op import INFO, INVOKE, OK, TYPES
+from weaklink.harness.op import FAIL, INFO, INVOKE, OK, TYPES
 
 TXN = "txn"
 READ, APPEND, WRITE = "r", "append", "w"
@@ -54,7 +55,8 @@ class Parts(Struct, frozen=True):
     (`txn`), the number of its key (one of `names`), whether it is a write, and the number of its
     value, below `values`, 0 being null. Where keys hold lists (`over_lists`) a read has the place
     of its first element among all `elements`, which are such numbers, and how many it has (`size`).
-    `told` gives the value at such a place as it stands in the history.
+    `told` gives the value at such a place as it stands in the history. `first` has
+    what each key holds at first, where that is not null: then number 0 stands for it.
     """
 
     at: Column
@@ -73,6 +75,7 @@ class Parts(Struct, frozen=True):
     values: int
     names: Sequence[Any]
     over_lists: bool
+    first: Sequence[Any] = ()
 
     def __len__(self) -> int:
         return len(self.at)
@@ -110,6 +113,58 @@ def parts(history: History) -> Parts:
         return history.ops[int(told[txn])].value[part - int(first[txn])][2]
 
     return Parts(at, done, process, outcome, ranks[at], ret, value, *columns)
+
+
+def key_by_key(whole: Parts) -> tuple[Parts, Column]:
+    """What each transaction did to one key, as a transaction by itself, and where each part was
+    before. These are strict serializable exactly if each key is linearizable (Herlihy and Wing
+    1990, locality)."""
+    keys = len(whole.names)
+    order = np.lexsort((whole.key, whole.txn))
+    pairs, txn = np.unique((whole.txn * keys + whole.key)[order], return_inverse=True)
+    process = np.unique(whole.process, return_inverse=True)[1][pairs // keys] * keys + pairs % keys
+    of_txns = ("at", "done", "outcome", "call", "ret")
+    of_parts = ("key", "is_write", "value", "size")
+    apart = replace(
+        whole,
+        txn=txn,
+        process=process,  # one for each key: the parts of a transaction have no order
+        told=lambda part: whole.told(int(order[part])),
+        **{name: getattr(whole, name)[pairs // keys] for name in of_txns},
+        **{name: getattr(whole, name)[order] for name in of_parts},
+    )
+    return apart, order
+
+
+def starting(asked: Parts, initial: Any) -> tuple[Parts, dict[int, int]]:
+    """The parts where registers hold `initial` at first, or what this map has for their key.
+
+    Also the reads of a first value that another transaction wrote again. Each is taken to be of
+    that write, unless it was over before that was called; the map has its other possible value.
+    """
+    first = [
+        initial.get(name, initial.get(str(name))) if isinstance(initial, Mapping) else initial
+        for name in asked.names
+    ]
+    tags = list(map(plain, first))
+    txn, key = asked.txn.tolist(), asked.key.tolist()
+    value = np.where(asked.value == 0, asked.values, asked.value)  # null is a value like any other
+    places = [i for i in range(len(key)) if plain(asked.told(i)) == tags[key[i]]]
+    writers: dict[int, dict[int, int]] = {}  # by key: the first such write of each transaction
+    for i in places:
+        if asked.is_write[i] and TYPES[asked.outcome[txn[i]]] != FAIL:
+            writers.setdefault(key[i], {}).setdefault(txn[i], i)
+    doubtful = {}
+    for i in places:
+        writes = writers.get(key[i], {})
+        if asked.is_write[i] or writes.get(txn[i], i) < i:
+            continue
+        others = [other for other in writes if other != txn[i]]
+        is_first = all(asked.ret[txn[i]] < asked.call[other] for other in others)
+        value[i], otherwise = (0, value[i]) if is_first else (value[i], 0)
+        if others and TYPES[asked.outcome[txn[i]]] == OK:
+            doubtful[i] = int(otherwise)
+    return replace(asked, value=value, values=asked.values + 1, first=first), doubtful
 
 
 def _of_columns(sheet: HistoryColumns, at: Column, told: Column) -> tuple[Any, ...] | None:

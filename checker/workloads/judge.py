@@ -126,13 +126,20 @@ def element(value: Any) -> Hashable:
 def elements(call: Call) -> Sequence[Hashable]:
     """The elements that a read returned; null is none. Raises Unfit for what is no list."""
     value = answer(call).value
-    if isinstance(call.invoke.value, list) and call.invoke.value[1:] == [None]:
+    asked = call.invoke.value
+    if isinstance(asked, list) and asked[1:] == [None] and _is_keyed(value, asked[0]):
         raise Unfit(call.invoke, f"a {call.invoke.f} is asked with nothing{_SPLIT}")
     if value is None:
         return ()
     if not isinstance(value, (list, tuple, set, frozenset)):
         raise Unfit(answer(call), f"a {call.invoke.f} returns a list, not {wording.value(value)}")
     return list(value) if _PLAIN.issuperset(map(type, value)) else [element(v) for v in value]
+
+
+def _is_keyed(value: Any, key: Any) -> bool:
+    """Whether an answer is [key elements]."""
+    is_pair = isinstance(value, list) and len(value) == 2 and value[0] == key
+    return is_pair and not isinstance(value[1], (int, str))
 
 
 def number(op: Op) -> int:

@@ -182,6 +182,9 @@ def _every_read(calls: Sequence[Call], *, linearizable: bool, timed: bool) -> Fi
     missed = lost or (worst if linearizable else [])
     if missed:
         wrong = _missed(missed, "lost" if lost else "stale", len(lost or stale))
+        if others := set(elements(wrong.at)) - {element(one.value) for one in attempted}:
+            words = f"{wrong.words}; it read {_few(others)}, which nobody had added"
+            wrong = replace(wrong, words=words)
         what = "lost" if lost else "missing from a read after they had been added"
         said = f"{len(lost or stale):,} of {len(attempted):,} elements {what}"
         return Finding(data, replace(wrong, headline=said))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from json import loads
 from pathlib import Path
 from traceback import extract_tb
@@ -31,6 +32,7 @@ from weaklink.harness.history import History
 from weaklink.harness.op import OK
 from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRONG, worst_across
 from weaklink.harness.own_module import own
+from weaklink.harness.readers.names import Names
 from weaklink.harness.readers.notes import notes
 from weaklink.harness.report.text import lines, summary
 from weaklink.harness.report.words import clean, file_name, several, visible
@@ -53,7 +55,8 @@ class Terms(Struct, frozen=True):
 
     `split`: "" judges each key by itself where operations have a `key`; "key" also takes values
     `[key value]` apart, as jepsen.independent writes them; "none" takes all as one object. `bound`
-    (ns) and `versions` are what reads may be behind, None where it does not matter.
+    (ns) and `versions` are what reads may be behind, None where it does not matter. `options` are
+    those of a checker of transactions, `columns` what the columns of a table hold.
     """
 
     model: str
@@ -65,6 +68,8 @@ class Terms(Struct, frozen=True):
     jobs: int = 1
     unique: bool = False
     cas_mismatch: bool = False
+    options: dict[str, Any] = {}
+    columns: str = ""
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):
@@ -96,12 +101,17 @@ def terms(
     unique: bool = False,
     cas_mismatch: bool = False,
     level: str = "",
+    *,
+    initial: str | None = None,
+    allow: str = "",
+    columns: str = "",
 ) -> Terms:
     """The flags as values. Raises UserError for a flag that is wrong."""
     if level and model not in TRANSACTIONS:
         raise UserError(f"--level: only with --model {' or '.join(TRANSACTIONS)}")
-    model = f"{model}:{level}" if level else model
-    _find_model(model)
+    model, options = _asked(f"{model}:{level}" if level else model, initial, allow)
+    _find_model(model, options)
+    Names(columns)  # so that a mistake is said once, and not for each file
     if model == ZOOKEEPER and split:
         raise UserError("--split: zookeeper judges all znodes as one object")
     plain = model.removeprefix(JEPSEN).partition(":")[0]
@@ -122,7 +132,32 @@ def terms(
         raise UserError(f"--jobs: expected a number from 1, got {jobs}")
     time = duration_of("--bound", bound) if bound else None
     limit, memory = duration_of("--time-limit", time_limit), _memory_limit(memory_limit)
-    return Terms(model, limit, memory, split, time, versions, jobs or cores(), unique, cas_mismatch)
+    how = Terms(model, limit, memory, split, time, versions, jobs or cores(), unique, cas_mismatch)
+    return replace(how, options=options, columns=columns)
+
+
+def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, Any]]:
+    """The model with its first value; transactions take that as an option. Raises UserError."""
+    from weaklink.checker.models.first import TAKE_ONE
+
+    name = model.removeprefix(JEPSEN).partition(":")[0]
+    if allow and name not in TRANSACTIONS:
+        raise UserError(f"--allow: only with --model {' or '.join(TRANSACTIONS)}")
+    options: dict[str, Any] = {"allow": allow} if allow else {}
+    if initial is None:
+        return model, options
+    if name == "rw-register":
+        return model, options | {"initial": _json_or_text(initial)}
+    if model not in TAKE_ONE:
+        raise UserError(f"--initial: only with --model {', '.join(TAKE_ONE)} or rw-register")
+    return f"{model}:{initial}", options
+
+
+def _json_or_text(text: str) -> Any:
+    try:
+        return loads(text)
+    except ValueError:
+        return text
 
 
 def _memory_limit(text: str) -> int:
@@ -134,7 +169,7 @@ def _memory_limit(text: str) -> int:
         raise UserError(f"--memory-limit: {error}") from error
 
 
-def _find_model(model: str) -> Any:
+def _find_model(model: str, options: Mapping[str, Any] | None = None) -> Any:
     """The model of this name; the name itself where it has a checker of its own. Raises UserError
     for an unknown name."""
     from weaklink.checker.check import named
@@ -142,7 +177,8 @@ def _find_model(model: str) -> Any:
     if model in (ZOOKEEPER, STALENESS):
         return model
     try:
-        return _workload(model) or named(model, frozenset((ZOOKEEPER, STALENESS, *workloads())))
+        others = frozenset((ZOOKEEPER, STALENESS, *workloads()))
+        return _workload(model, options) or named(model, others)
     except UserError as error:
         raise UserError(f"--model: {error}") from error
 
@@ -155,7 +191,7 @@ def workloads() -> list[str]:
     return [JEPSEN + name if name in MODELS else name for name in WORKLOADS]
 
 
-def _workload(model: str) -> Checker | None:
+def _workload(model: str, more: Mapping[str, Any] | None = None) -> Checker | None:
     """The checker of a workload; None where a text names none. After a colon may be its options,
     as JSON, by name or only the first, or as plain text: `bank:100`, `bank:{"negative": true}`.
     Raises UserError for options that it does not take."""
@@ -165,15 +201,13 @@ def _workload(model: str) -> Checker | None:
     name, _, options = text.partition(":")
     if name not in WORKLOADS or (text == model and name not in workloads()):
         return None
-    make = own(WORKLOADS[name])
-    try:
-        value = loads(options) if options else {}
-    except ValueError:
-        value = options
+    make = partial(own(WORKLOADS[name]), **more or {})
+    value = _json_or_text(options) if options else {}
     try:
         return make(**value) if isinstance(value, dict) else make(value)  # type: ignore[no-any-return]
     except (TypeError, ValueError) as error:
-        raise UserError(f"{name!r} does not take {options!r}: {error}") from None
+        what = name if more else f"{name!r} does not take {options!r}"
+        raise UserError(f"{what}: {error}") from None
 
 
 def check(files: Sequence[str], how: Terms, *, json: bool, pictures: Path | None = None) -> int:
@@ -238,12 +272,13 @@ class _Judged(Struct):
 
 
 def _check_file(file: str, how: Terms) -> _Judged:
+    from weaklink.checker.models.first import hints
     from weaklink.harness.readers.foreign import load
 
     begun = time.perf_counter()
     try:
         path = STDIN if file == "-" else _path(file)
-        history = load(path, split_key=how.split == "key")
+        history = load(path, split_key=how.split == "key", columns=how.columns)
         if how.model == ZOOKEEPER:
             _ask_for_fields(history, path)
     except (UserError, HistoryError) as error:
@@ -258,6 +293,7 @@ def _check_file(file: str, how: Terms) -> _Judged:
         (checker, first), *others = said.items()
         said = dict(others)
         result = replace(first, data={"statement": f"{checker} {INVALID}"})
+    hinted = result.data.get("hints") or hints(history, how.model, result.anomalies)
     has_data = checker != "linearizable" or result.verdict == UNKNOWN
     checked = Checked(
         file,
@@ -268,7 +304,7 @@ def _check_file(file: str, how: Terms) -> _Judged:
         _ms(begun),
         result.cause,
         dict(result.data) if has_data else {},
-        [*notes(history, cas_mismatch=how.cas_mismatch), *_assumptions(result)],
+        [*notes(history, cas_mismatch=how.cas_mismatch), *_assumptions(result), *hinted],
         quotes=(*result.quotes, *(quote for one in said.values() for quote in one.quotes)),
     )
     return _Judged(checked, _EXITS[result.verdict], history, result, checker)
@@ -319,7 +355,7 @@ def _checker(how: Terms, watch: Watch) -> Checker:
         from weaklink.checker.zookeeper import ZooKeeperGuarantee
 
         return ZooKeeperGuarantee()
-    if workload := _workload(how.model):
+    if workload := _workload(how.model, how.options):
         return workload
     from weaklink.checker.linearizable import Linearizable
 

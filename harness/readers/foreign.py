@@ -1,4 +1,4 @@
-"""Histories that others recorded: Jepsen's EDN and log lines, key-value lines, and our own files.
+"""Histories that others recorded: Jepsen's EDN and logs, tables, spans, and our own files.
 
 Jepsen's meanings are kept. What failed did not happen, and says no more; what never completed may
 have happened.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from array import array
-from codecs import BOM_UTF8
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -23,7 +23,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.contracts.protocol import Dump
-from weaklink.harness.error import HistoryError, UserError, nearest
+from weaklink.harness.error import HistoryError, UserError, nearest, shortened
 from weaklink.harness.history import (
     History,
     by_columns,
@@ -34,13 +34,15 @@ from weaklink.harness.history import (
 from weaklink.harness.lazy_ops import InternedOps, Kinds
 from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, TYPES, UNREADABLE, WATCH, Op
 from weaklink.harness.readers.edn import Keyword, Reader, loads
+from weaklink.harness.readers.names import Names
+from weaklink.harness.readers.spans import BEGINNING, read_spans
+from weaklink.harness.readers.table import Row, is_csv, read_csv, rows_of
 
-FORMATS = ("jsonl", "edn", "log")
+FORMATS = ("jsonl", "edn", "log", "csv", "spans")
 DETAILS = ("link", "rebalance-log", "seek-to-beginning?")  # of Jepsen's causal and kafka workloads
 
-Row = tuple[int, dict[str, Any]]  # of a file: the number of the line, and its fields
-
 _ARRAY = re.compile(rb'\s*\[\s*\{\s*"')
+_JSON_LOG = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
 _WITHOUT_VALUE = frozenset({"acquire", "release"})  # of a lock
 
 
@@ -66,13 +68,21 @@ _LOOSE = msgspec.json.Decoder(_Loose)
 _MEMBERS = msgspec.json.Decoder(list[msgspec.Raw])
 
 
-def load(path: Path | str, format: str | None = None, *, split_key: bool = False) -> History:
+def load(
+    path: Path | str,
+    format: str | None = None,
+    *,
+    split_key: bool = False,
+    columns: str | Path = "",
+) -> History:
     """The history in a file, or in a run's folder.
 
-    `format` is jsonl (or one array), edn (a vector or one map a line, key-value lines too) or log
-    (lines of jepsen.log or history.txt); None finds out. `split_key` takes values `[k v]` apart
-    into key and value, as jepsen.independent writes them; it is never guessed. Where no operation
-    has a time, or all have the same, they are ordered as they stand in the file.
+    `format` is jsonl (or one array), edn (a vector or one map a line, key-value lines too), log
+    (jepsen.log, also as JSON, or history.txt), csv or spans (OpenTelemetry's); None finds out.
+    `columns` says which column or attribute holds what, as `weaklink check --columns` does.
+    `split_key` takes values `[k v]` apart into key and value, as jepsen.independent writes them; it
+    is never guessed. Where no operation has a time, or all have the same, they are ordered as they
+    stand in the file.
 
     Raises HistoryError naming file and line for anything that cannot be read, and UserError for a
     missing file or an unknown format.
@@ -86,6 +96,9 @@ def load(path: Path | str, format: str | None = None, *, split_key: bool = False
         data = path.read_bytes()
     except OSError as error:
         raise UserError(f"{path}: {error.strerror or error}") from error
+    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # as Excel and PowerShell write
+        with suppress(UnicodeError):
+            data = data.decode("utf-16").encode()
     data = data.removeprefix(BOM_UTF8)
     if not data or data.isspace():
         raise HistoryError(f"{path}:1: the file is empty")
@@ -93,6 +106,14 @@ def load(path: Path | str, format: str | None = None, *, split_key: bool = False
         format = detect(data, str(path))
     if format not in FORMATS:
         raise UserError(f"unknown format {format!r}: {nearest(format, FORMATS)}")
+    if format in ("csv", "spans"):
+        read = read_csv if format == "csv" else read_spans
+        events, taken = rows_of(read(_text(data, str(path)), str(path)), Names(columns))
+        history = _history(events, str(path), split_key)
+        history.taken = tuple(taken)
+        return history
+    if columns:
+        raise UserError(f"{path}: --columns is for CSV and spans, and this file is neither")
     if format == "log":
         return read_log(_text(data, str(path)), str(path), split_key)
     rows: Iterable[Row]
@@ -138,6 +159,10 @@ def _load_run(folder: Path) -> History:
 
 def detect(data: bytes, source: str) -> str:
     """The format of a file's content; raises HistoryError where it is none that is known."""
+    if BEGINNING.match(data):
+        return "spans"
+    if _JSON_LOG.match(data[:65536].decode(errors="replace")):
+        return "log"
     for number, line in enumerate(data[:65536].split(b"\n"), 1):
         line = line.strip()
         if not line or line.startswith(b";"):
@@ -150,10 +175,12 @@ def detect(data: bytes, source: str) -> str:
         if first in b"[(#" and not is_heading:
             return "jsonl" if _ARRAY.match(data) else "edn"
         text = _text(data, source)
+        if not is_heading and is_csv(text):
+            return "csv"
         if not is_heading and is_log(text):
             return "log"
         raise HistoryError(
-            f"{source}:{number}: not a history: neither JSON lines, EDN nor lines of jepsen.log: "
+            f"{source}:{number}: not a history: neither JSON, EDN, CSV nor lines of jepsen.log: "
             f"{line[:60].decode(errors='replace')!r}"
         )
     raise HistoryError(f"{source}:1: nothing but blank lines and comments")
@@ -369,17 +396,19 @@ def _holds_its_key(row: dict[str, Any]) -> bool:
 #    INFO  jepsen.util - 0 :invoke :read nil
 #    INFO [2019-11-08 06:38:56,868] jepsen worker 0 - jepsen.util 0 :invoke :read nil
 #    2020-09-11 15:37:05,049{GMT} INFO [jepsen worker 0] jepsen.util: 0 :invoke :read nil
+#    INFO [2026-03-01 00:02:11,257] jepsen worker 0 - jepsen.print 0 :invoke :read nil
 #    0 :invoke :read nil
+#    {"message": "0\t:invoke\t:read\tnil", "logger_name": "jepsen.print", ...}
 
 _SAID = r"(?!-\s)(\S+)\s+:(\S+)\s+:(\S+)\s+(\S.*)$"
-_OP = re.compile(r"jepsen\.(?:\S{1,200} -|util:?) " + _SAID)
+_OP = re.compile(r"jepsen\.(?:\S{1,200} -|(?:util|print):?) " + _SAID)
 _BARE_OP = re.compile(_SAID)
 _BARE = re.compile(r"\s*(?:\d+|:\w+)\s+:(?:invoke|ok|fail|info)\b")
 _OTHER = re.compile(r"(?:.*\s)?(?:INFO|WARN|ERROR|DEBUG|TRACE)\b.*(?: - |\] \S+:(?:\s|$))")
 # Of an operation's line that is cut short, what is there.
 _CUT = re.compile(
     r"jepsen\.util -|\s:(?:invoke|ok|fail|info)(?:\s|$)"
-    r"|jepsen\.util:?(?:\s+(?:\d+|:\S*)(?:\s+:.*)?)?\s*$"
+    r"|jepsen\.(?:util|print):?(?:\s+(?:\d+|:\S*)(?:\s+:.*)?)?\s*$"
 )
 _HEAD = 1_000  # characters of a line by which it is known to be a log's: it may be very long
 _BEGUN = re.compile(r"\d{4}-|INFO|WARN|ERROR|DEBUG|TRACE|jepsen\.")
@@ -393,6 +422,8 @@ def is_log(text: str) -> bool:
 def read_log(text: str, source: str, split_key: bool) -> History:
     """The history in a log whose other lines are passed over; a line that is neither is an error.
     What was said once is not read again: of most operations only the process differs."""
+    if _JSON_LOG.match(text):
+        text = "\n".join(_messages(text, source))
     processes, which = array("q"), array("q")
     lines: list[int] = []
     kinds = Kinds()
@@ -424,6 +455,28 @@ def read_log(text: str, source: str, split_key: bool) -> History:
     if not lines:
         raise HistoryError(f"{source}:1: no operation in this log")
     return _history_txt(InternedOps(processes, which, kinds), odd, source, lines)
+
+
+class _Logged(Struct):
+    """A line of a log that was written with `--logging-json`."""
+
+    logger_name: str
+    message: str = ""
+
+
+def _messages(text: str, source: str) -> Iterator[str]:
+    """The lines of a JSON log as those of a history.txt, blank where they are no operation."""
+    lines = text.split("\n")
+    for number, line in enumerate(lines, 1):
+        try:
+            logged = msgspec.json.decode(line, type=_Logged) if line.strip() else _Logged("")
+        except UNREADABLE as error:
+            place = f"{source}:{number}"
+            raise unreadable(error, line.encode(), place, is_cut=number == len(lines)) from None
+        is_op = logged.logger_name in ("jepsen.util", "jepsen.print") and _BARE.match(
+            logged.message
+        )
+        yield logged.message.replace("\n", " ") if is_op else ""
 
 
 def _history_txt(ops: InternedOps, odd: dict[int, Op], source: str, lines: list[int]) -> History:
@@ -469,7 +522,13 @@ def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
 def _fields(words: tuple[str, ...], source: str, number: int) -> dict[str, Any]:
     """The fields of a row, read from the words of a line."""
     process, type_, f, rest = words
-    processes, values = loads(process, source, number), loads(rest, source, number)
+    processes = loads(process, source, number)
+    value, has_error, error = rest.partition("\t")
+    values = None
+    with suppress(*[HistoryError] if has_error else []):
+        values = loads(rest, source, number)
+    if values is None or (has_error and len(values) > 2):  # an error is printed as any text
+        values = [*loads(value, source, number)[:1], error]
     fields: dict[str, Any] = {
         "process": processes[0] if processes else None,  # a comma or a comment
         "type": type_,
@@ -597,7 +656,8 @@ def meant(
 def split(op: Op, place: str) -> Op:
     """The op of value `[key value]` with its key apart; raises HistoryError for another value."""
     if not isinstance(op.value, list) or len(op.value) != 2:
-        raise HistoryError(f"{place}: the value should be [key value]: {op.value!r}")
+        shown = shortened(repr(op.value), 80)
+        raise HistoryError(f"{place}: the value should be [key value]: {shown}")
     key, value = op.value
     return replace(op, key=key, value=value)
 

@@ -22,6 +22,12 @@ COMMENTS = """{:index 1, :type :invoke :f :read   :value nil}
 {:index 6, :type :ok     :f :read   :value #{2 10 15 20 422
                                            430}}
 """
+# Elements are added as [key element], and read without their key: Jepsen calls them lost, too.
+SET_FULL = """{:type :invoke, :f :add, :value [0 7], :process 0}
+{:type :ok, :f :add, :value [0 7], :process 0}
+{:type :invoke, :f :read, :value [0 nil], :process 0}
+{:type :ok, :f :read, :value [0 7 8], :process 0}
+"""
 BANK = """[{"type":"invoke","f":"read","process":0,"time":11142323154,"index":0},
 {"type":"ok","f":"read","process":0,"time":11245205834,"value":{"0":100,"7":0},"index":1},
 {"type":"invoke","f":"read","process":0,"time":11245930794,"index":2},
@@ -33,6 +39,7 @@ BANK = """[{"type":"invoke","f":"read","process":0,"time":11142323154,"index":0}
     ("model", "text", "code", "said"),
     [
         ("long-fork", LONG_FORK, 1, "process 0 saw the write of key 2 and not that of key 1"),
+        ("set-full", SET_FULL, 1, "had added it before; it read 0, 7, 8, which nobody had added"),
         ("comments", COMMENTS, 1, "process 0 read 430 without 425"),
         ("bank", BANK, 1, "process 0 read a negative balance: -1"),
         ("bank", BANK, 1, "note: the total is 100, as in the first read (bank:100 says so)"),

@@ -1,0 +1,61 @@
+"""Objects that do not start empty."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.cli import main
+
+
+def judged(folder: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
+    """The exit code for operations (f, value, answer), one after the other."""
+    lines = [
+        json.dumps({"process": 0, "type": type_, "f": f, "value": told})
+        for f, value, answer in ops
+        for type_, told in (("invoke", value), ("ok", answer))
+    ]
+    (folder / "h").write_text("\n".join(lines))
+    return main(["check", str(folder / "h"), "--jobs", "1", *options])
+
+
+@pytest.mark.parametrize(
+    ("model", "right", "wrong", "ops"),
+    [
+        ("register", "9", "8", [("read", None, 9)]),
+        ("cas-register", "a", "b", [("cas", ["a", "b"], ["a", "b"])]),
+        ("versioned-register", "9", "8", [("read", None, [9, 0])]),
+        ("kv", "9", "8", [("increment", 1, 10)]),
+        ("multi-kv", '{"x": 9}', "8", [("txn", [["r", "x", None]], [["r", "x", 9]])]),
+        ("kv-append", "a", "b", [("append", "b", "b"), ("get", None, "ab")]),
+        ("counter", "9", "8", [("add", 1, None), ("read", None, 10)]),
+        ("append-list", "[1]", "[3]", [("append", 2, 2), ("read", None, [1, 2])]),
+        ("set", "[1]", "[1, 3]", [("add", 2, 2), ("read", None, [2, 1])]),
+        ("fifo-queue", "[1, 2]", "[2, 1]", [("enqueue", 3, 3), ("dequeue", None, 1)]),
+        ("stack", "[1, 2]", "[2, 1]", [("pop", None, 2)]),
+        ("priority-queue", "[2, 1]", "[0, 1]", [("extract-min", None, 1)]),
+    ],
+)
+def test_a_hint_says_how_to_give_the_first_value(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, right: str, wrong: str, ops: Any
+) -> None:
+    assert judged(tmp_path, ops, "--model", model) == 1
+    assert "give it with --initial" in capsys.readouterr().out
+    assert judged(tmp_path, ops, "--model", model, "--initial", right) == 0
+    assert judged(tmp_path, ops, "--model", model, "--initial", wrong) == 1
+    assert "--initial" not in capsys.readouterr().out
+
+
+def test_no_hint_where_the_first_value_was_overwritten(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert judged(tmp_path, [("write", 5, 5), ("read", None, 4)], "--model", "register") == 1
+    assert "--initial" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("model", "first"), [("stack", "9"), ("counter", "a"), ("mutex", "1")])
+def test_what_a_model_cannot_hold_is_refused(tmp_path: Path, model: str, first: str) -> None:
+    assert judged(tmp_path, [("read", None, 1)], "--model", model, "--initial", first) == 254

@@ -1,0 +1,124 @@
+"""What can be asked beside a level: linearizable keys, a first value, allowed anomalies."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import product
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from every_level import Transaction, drawn, history, holds
+from msgspec.structs import replace
+from txn_history import t, txns
+
+from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.transactions import Transactions
+from weaklink.checker.transactions.level import level
+from weaklink.checker.transactions.observed import BREAKS
+from weaklink.harness.cli import main
+from weaklink.workloads.append import append
+
+CASES = Path(__file__).parents[1] / "cases"
+SEEDS = range(60)
+STRICT = level("strict-serializable")
+BEHIND = "lost-update-behind-internal.edn --model list-append:snapshot-isolation"
+BOTH = "serializable-and-linearizable.edn --model list-append --level "
+NINE = "starts-at-nine.edn --model rw-register"
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "said"),
+    [
+        (BEHIND, 1, ["): internal (", "\n  lost-update (", "say --allow internal"]),
+        (BEHIND + " --allow internal", 1, ["(allowed: 1 internal)", "): lost-update ("]),
+        (BEHIND + " --allow lost-update", 254, ["ask for a weaker level, such as prefix"]),
+        (BEHIND + " --allow intern", 254, ["did you mean 'internal'?"]),
+        (BEHIND + " --initial 9", 254, ["--initial: only with --model register, "]),
+        (BOTH + "serializable,linearizable-keys", 0, ["serializable and linearizable for each"]),
+        (BOTH + "strict-serializable", 1, ["not strict serializable"]),
+        (NINE, 1, ["if registers held 9 at first, give it with --initial"]),
+        (NINE + " --initial 9", 0, [": strict serializable"]),
+        (NINE + ' --initial {"k":9} --level serializable', 0, [": strict serializable"]),
+        (NINE + " --initial 8", 1, ["future-read"]),
+    ],
+)
+def test_cases(line: str, code: int, said: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    file, *options = line.split()
+    assert main(["check", str(CASES / file), *options]) == code
+    out = "".join(capsys.readouterr())
+    assert [words for words in said if words not in out] == []
+
+
+def test_a_stale_read_is_serializable_and_its_key_is_not_linearizable() -> None:
+    stale = txns(t(0, 1, 2, "ay1 ax1"), t(1, 3, 4, "rx"))
+    result = Transactions("serializable,linearizable-keys").check(stale, Unlimited())
+    assert result.data["statement"] == "not linearizable for each key, but serializable"
+    assert "so not linearizable for each key: T1 had returned 1 ms before T2" in str(result.cause)
+
+
+def test_linearizable_keys_agree_with_trying_every_order_of_each_key() -> None:
+    verdicts = Counter[bool]()
+    for seed in SEEDS:
+        some = drawn(seed)
+        expected = all(
+            holds([replace(x, parts=[p for p in x.parts if p[1] == key]) for x in some], STRICT)
+            for key in "xyz"
+        )
+        result = Transactions("linearizable-keys").check(history(some), Unlimited())
+        assert result.verdict == ("valid" if expected else "invalid"), seed
+        verdicts[expected] += 1
+    assert min(verdicts[True], verdicts[False]) > 5
+
+
+def _with(some: list[Transaction], values: dict[tuple[int, int], Any]) -> list[Transaction]:
+    """The transactions with other values in these parts."""
+    return [
+        replace(x, parts=[(f, k, values.get((i, j), v)) for j, (f, k, v) in enumerate(x.parts)])
+        for i, x in enumerate(some)
+    ]
+
+
+def test_a_first_value_that_is_written_again_agrees_with_trying_every_order() -> None:
+    verdicts = Counter[bool]()
+    for seed in SEEDS:
+        some = drawn(seed, most=4)
+        every = {(i, j): part for i, x in enumerate(some) for j, part in enumerate(x.parts)}
+        _, key, first = next((part for part in every.values() if part[0] == "w"), ("w", "x", 99))
+        reads = [at for at, p in every.items() if p[:2] == ("r", key) and p[2] in (None, first)]
+        ways = (dict(zip(reads, w, strict=True)) for w in product([None, first], repeat=len(reads)))
+        expected = any(holds(_with(some, way), STRICT) for way in ways)
+        told = history(_with(some, dict.fromkeys(reads, first)))
+        result = Transactions(initial={key: first}).check(told, Unlimited())
+        assert result.verdict == ("valid" if expected else "invalid"), seed
+        verdicts[expected] += 1
+    assert min(verdicts[True], verdicts[False]) > 5
+
+
+def test_transactions_that_read_their_snapshot_only_are_still_judged() -> None:
+    judge = append(nodes=[], rng=Random(0), level="snapshot-isolation", allow="internal").checkers
+    blind = t(0, 1, 2, "ax1 rx ax2 rx"), t(1, 3, 4, "ax3 rx12")
+    assert judge["transactions"].check(txns(*blind), Unlimited()).verdict == "valid"
+    result = judge["transactions"].check(txns(*blind, t(2, 3, 4, "ax4 rx12")), Unlimited())
+    assert (result.data["names"], result.data["allowed"]) == ({"lost-update": 1}, {"internal": 4})
+
+
+def test_a_read_that_is_allowed_to_differ_makes_no_cycle() -> None:
+    twice = txns(t(0, 1, 4, "rx rx1"), t(1, 2, 3, "ax1"))
+    assert Transactions().check(twice, Unlimited()).data["names"] == {"unrepeatable": 1}
+    assert Transactions(allow=["unrepeatable"]).check(twice, Unlimited()).verdict == "valid"
+
+
+def test_whatever_is_read_an_anomaly_that_is_allowed_is_not_told() -> None:
+    for seed in SEEDS:
+        rng = Random(seed)
+        words = [f"a{'xy'[n % 2]}{n}" for n in range(1, 7)]
+        for key, digits in rng.choices([("x", "135"), ("y", "246")], k=4):
+            words.append(f"r{key}{''.join(rng.choices(digits, k=rng.randrange(4)))}")
+        rng.shuffle(words)
+        outcomes = rng.choices(["ok", "fail", "info"], [8, 1, 1], k=4)
+        lists = txns(*(t(i, i, i + 1.5, " ".join(words[i::4]), outcomes[i]) for i in range(4)))
+        allow = rng.sample(list(BREAKS), rng.choice([0, 5, len(BREAKS)]))
+        result = Transactions("si,linearizable-keys", allow=allow).check(lists, Unlimited())
+        assert result.verdict != "unknown" and not result.data["names"].keys() & allow, seed
