@@ -10,9 +10,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.first_value import ELEMENTS, VALUES, Filled
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models import MODELS
-from weaklink.checker.models.first import ELEMENTS, VALUES, Filled
 from weaklink.checker.search.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,

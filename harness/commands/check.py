@@ -138,7 +138,7 @@ def terms(
 
 def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, Any]]:
     """The model with its first value; transactions take that as an option. Raises UserError."""
-    from weaklink.checker.models.first import TAKE_ONE
+    from weaklink.checker.first_value import TAKE_ONE
 
     name = model.removeprefix(JEPSEN).partition(":")[0]
     if allow and name not in TRANSACTIONS:
@@ -272,7 +272,7 @@ class _Judged(Struct):
 
 
 def _check_file(file: str, how: Terms) -> _Judged:
-    from weaklink.checker.models.first import hints
+    from weaklink.checker.first_value import hints
     from weaklink.harness.readers.foreign import load
 
     begun = time.perf_counter()
