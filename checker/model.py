@@ -28,10 +28,6 @@ class _Unknown:
 
 UNKNOWN = _Unknown()
 
-# An operation to come, as (f, value, result, deadline): from here on it may happen, where the
-# deadline is None; else it has happened by then. Each comes first without, then with its deadline.
-Coming = tuple[str, Any, Any, int | None]
-
 
 class Model(Protocol[S]):
     """The contract. States are hashable; lists in values and results arrive as tuples.
@@ -54,9 +50,6 @@ class Model(Protocol[S]):
     - `relaxed(heads)`: an easier model, and these kinds of operations (f, value, result) as it has
       them, or None for one left out, such that an order here is an order there, too: what has no
       order there has none here. None where there is no such model;
-    - `missed(state, coming)`: a deadline that every order of what is coming misses from this state
-      on, or None where there is none, or none is found: searches need not go on from there. What is
-      coming (see Coming) is sorted by time, and cut off somewhere;
     - `echoes`, the operations that are answered ok with the value they were called with, or with
       nothing; of reads, which are called with nothing, what they saw. Anything else is unfit;
     - `amounts`, those that add a number, by all their names; and `repeats`, those whose answers

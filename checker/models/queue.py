@@ -6,14 +6,9 @@ the object was empty at one point of the order. So None cannot be put in.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from itertools import islice
 from typing import Any, ClassVar
 
-from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Coming, same, tag
-
-NEAR = 128  # calls and returns, after which much has been put in that may leave before the rest
+from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, same, tag
 
 
 class _Box:
@@ -22,7 +17,6 @@ class _Box:
     put = ""
     take = ""
     refusals = frozenset({"empty"})
-    overtakes = True  # what is put in may leave before what is inside
 
     def initial(self) -> Any:
         """Nothing is inside."""
@@ -42,60 +36,6 @@ class _Box:
             return f"{f} takes a value, not nothing: a {self.take} that returns nothing says empty"
         return None
 
-    def missed(self, state: Any, coming: Iterable[Coming]) -> int | None:
-        """The first deadline by which more has to leave than can.
-
-        Proof: take any order, and cut it after the last operation due by the deadline D. What comes
-        before the cut was called before D. Say n takes that are due by D return v, and p puts of v
-        were called before it. All n come before the cut, and each took a v of its own, from the
-        state or from those p. So of the state at least n - p have left, or n where nothing that is
-        put in now can leave before what is inside (a queue); and with them all that leaves before
-        them (`_is_before`), or everything, where one of the takes found nothing. Each of these
-        elements was taken by a take of its own that was called before D and returned it, or whose
-        answer nobody saw. Where there are not as many, or not as many v, there is no such order.
-
-        Values are counted as Python compares them: to hold 1 and True for one only allows more.
-        """
-        if type(self) not in (FifoQueue, Stack, PriorityQueue):
-            return None  # what a user has derived from them may do otherwise
-        line = self._leaving(state)
-        left, takes, puts, due = (defaultdict[Any, int](int) for _ in range(4))
-        at = lacking = unseen = 0  # `lacking`: elements left that no take returned
-        for f, value, result, deadline in islice(coming, NEAR if self.overtakes else None):
-            if f == self.put:
-                puts[value] += deadline is None
-            elif f != self.take:
-                continue
-            elif result is UNKNOWN:
-                unseen += deadline is None
-            elif deadline is None:
-                lacking -= left[result] > takes[result]
-                takes[result] += 1
-            else:
-                due[result] += result is not None
-                new = puts[result] if self.overtakes else 0
-                while at < len(line) and (
-                    result is None
-                    or self._is_before(line[at], result, due[result] - new - left[result])
-                ):
-                    left[line[at]] += 1
-                    lacking += left[line[at]] > takes[line[at]]
-                    at += 1
-                if lacking > unseen:
-                    return deadline
-                if at == len(line):
-                    return deadline if left[result] + puts[result] < due[result] else None
-        return None
-
-    def _leaving(self, state: Any) -> Sequence[Any]:
-        """What is inside, by when it leaves."""
-        raise NotImplementedError
-
-    def _is_before(self, first: Any, result: Any, wanted: int) -> bool:
-        """Whether the first element that is left leaves before, or as one of, `wanted` more that
-        are equal to `result`."""
-        return wanted > 0
-
 
 class _Line(_Box):
     """What is put in stands in a line, oldest first, and is taken from one end of it."""
@@ -113,9 +53,6 @@ class _Line(_Box):
             return None if state else state
         return state[self.rest] if state and same(state[self.end], result) else None
 
-    def _leaving(self, state: Any) -> Sequence[Any]:
-        return state if self.end == 0 else state[::-1]  # type: ignore[no-any-return]
-
 
 class FifoQueue(_Line):
     """A queue, first in, first out: `enqueue` a value, `dequeue` returns the oldest."""
@@ -123,7 +60,6 @@ class FifoQueue(_Line):
     name = "fifo-queue"
     fs = frozenset({"enqueue", "dequeue"})
     put, take = "enqueue", "dequeue"
-    overtakes = False
 
 
 class Stack(_Line):
@@ -156,21 +92,6 @@ class PriorityQueue(_Box):
         if len(states) > 1:
             return frozenset(states.values())
         return next(iter(states.values()), None)
-
-    def missed(self, state: Any, coming: Iterable[Coming]) -> int | None:
-        """Of several states the last deadline, if each misses one."""
-        if not isinstance(state, frozenset):
-            return super().missed(state, coming)
-        coming = list(coming)
-        deadlines = [super(PriorityQueue, self).missed(inside, coming) for inside in state]
-        late = [deadline for deadline in deadlines if deadline is not None]
-        return max(late) if len(late) == len(deadlines) else None
-
-    def _leaving(self, state: Any) -> Sequence[Any]:
-        return state  # type: ignore[no-any-return]
-
-    def _is_before(self, first: Any, result: Any, wanted: int) -> bool:
-        return order(first) < order(result)
 
     def unfit(self, f: str, value: Any, result: Any) -> str | None:
         """A priority has to be comparable with the others."""

@@ -11,6 +11,9 @@ from weaklink.checker.encode.tasks import Task, Tasks, columns
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
 from weaklink.checker.model import fitting
+from weaklink.checker.models.queue import Stack
+from weaklink.checker.search.all_stacks import all_stacks
+from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
 from weaklink.checker.search.common import Decision, Meter, Progress, Scan, Search
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
@@ -68,6 +71,9 @@ def decide(
 def _search(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
     """The kernel where it is loaded, or the key is long enough to be worth loading it at once; else
     the searches in Python, and the kernel for what they do not decide soon."""
+    if type(model) in PUTS:
+        verdict = yield from _of_puts(model, tasks, meter, progress)
+        return verdict
     if len(tasks) >= FEW and is_worth("dive", len(tasks), LONG):
         steps = laid_out(model, tasks, soon=True)
         if steps is not None:
@@ -81,6 +87,27 @@ def _search(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Decid
             return verdict
     verdict = yield from _compete(model, tasks, meter, progress)
     return verdict
+
+
+def _of_puts(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
+    """A queue, a stack or a list, which have too many states for a table. Only a stack can have
+    too many places for the search by answers, so another search takes turns with that."""
+    answers = Answers(model, tasks)
+    searches: list[tuple[str, Search, Scan]] = [
+        ("by answers", by_answers(answers, meter, progress), answers)
+    ]
+    if type(model) is Stack:
+        scan = Scan(model, tasks)
+        searches.append(("all stacks", all_stacks(scan, meter, progress), scan))
+    try:
+        while True:
+            for name, search, ends in searches:
+                if (decision := _slice(search)) is not None:
+                    return _verdict(name, decision, tasks, ends)
+            yield
+    finally:
+        for _, search, _ in searches:
+            search.close()
 
 
 def _compete(

@@ -7,11 +7,10 @@ of whole pasts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.model import Coming
 from weaklink.checker.search.common import (
     SLICE,
     VALID_DECISION,
@@ -34,43 +33,27 @@ def depth_first(
 ) -> Search:
     """Search for an order. Uses two rules of the frontier search (see checker/search/frontier.py),
     R1 and R2, which need nothing of the model; so it is a second opinion on R3 to R5. `states` is
-    filled with those seen from step `since` on.
-
-    Where the model can look ahead, a configuration is dropped that will miss a deadline. If none is
-    left, the history may have gone wrong before the last of these: the search begins again, for an
-    order up to there."""
-    ahead = looking_ahead(scan) if states is None else None
-    last = end = len(scan.returns)
+    filled with those seen from step `since` on."""
     seen: set[tuple[int, int, int]] = set()
     stack = [_settle(scan, 0, 0, 0)]
-    deepest = missed = spent = 0
+    deepest = 0
     try:
-        while stack or missed > deepest:
-            if not stack:
-                end, missed = missed, 0
-                meter.held -= len(seen)
-                seen.clear()
-                stack.append(_settle(scan, 0, 0, 0))
+        while stack:
             k, state, done = stack.pop()
             if k > deepest:
                 deepest = k
                 if progress is not None:
                     progress.passed(scan, k)
-            if k == end:
-                return VALID_DECISION if end == last else Decision(end)
+            if k == len(scan.returns):
+                return VALID_DECISION
             if (k, state, done) in seen:
                 continue
             seen.add((k, state, done))
             meter.held += 1
             if states is not None and k >= since:
                 states[state] = None
-            late = ahead.missed(k, state, done) if ahead is not None else None
-            if late is not None and late < end:
-                missed = max(missed, late)
-            else:
-                stack += _successors(scan, k, state, done)
-            spent += 1
-            if spent % SLICE == 0:
+            stack += _successors(scan, k, state, done)
+            if len(seen) % SLICE == 0:
                 yield
     finally:
         meter.held -= len(seen)
@@ -149,50 +132,3 @@ def _settle(scan: Scan, k: int, state: int, done: int) -> tuple[int, int, int]:
         done &= ~view.bit
         k += 1
     return k, state, done
-
-
-# Looking ahead: whether a configuration can still meet the deadlines of what is to come.
-
-HORIZON = 1024  # calls and returns looked at: an element put in a long queue leaves late
-
-
-def looking_ahead(scan: Scan) -> Ahead | None:
-    """What tells this of a scan's configurations, or None where the model cannot."""
-    missed = getattr(scan.model, "missed", None)
-    return None if missed is None else Ahead(scan, missed)
-
-
-class Ahead:
-    """What is to come at each step of a scan.
-
-    A search finds out late that a queue was filled in the wrong order: when what is wrong comes to
-    its head. By then it has tried many orders of what came in between, and does so again for each
-    that it goes back to. A model that knows what has to leave first can tell at once (`missed`, see
-    checker/model.py). A task's deadline is its return.
-    """
-
-    def __init__(self, scan: Scan, missed: Callable[[Any, list[Coming]], int | None]) -> None:
-        self._scan, self._missed = scan, missed
-        events = [(task.call, i, -1) for i, task in enumerate(scan.tasks)]
-        events += [(scan.ends(k), i, k) for k, i in enumerate(scan.returns)]
-        events.sort()
-        self._events = [self._coming(i, None if k < 0 else k) for _, i, k in events]
-        self._ends = {i: place for place, (_, i, k) in enumerate(events) if k >= 0}
-
-    def _coming(self, i: int, deadline: int | None) -> Coming:
-        task = self._scan.tasks[i]
-        return task.f, task.value, task.result, deadline
-
-    def missed(self, k: int, state: int, done: int) -> int | None:
-        """A step that no order gets past from step k on, in this state and with these open tasks
-        done; None where there may be an order."""
-        scan, ends = self._scan, self._ends
-        start = ends[scan.returns[k]]
-        coming = self._events[start : start + HORIZON]
-        now: list[Coming] = []
-        for i in reversed(scan.opened(k)):  # the last to return first, so that places stay
-            if not done & scan.bits[i]:
-                now.append(self._coming(i, None))
-            elif i in ends and ends[i] < start + HORIZON:
-                del coming[ends[i] - start]
-        return self._missed(scan.table.states[state], now + coming)

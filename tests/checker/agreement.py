@@ -29,7 +29,10 @@ from weaklink.checker.kernels.states import states_of
 from weaklink.checker.kernels.steps import Steps
 from weaklink.checker.linearizable import division
 from weaklink.checker.model import fitting, freeze, tag
+from weaklink.checker.models.queue import Stack
+from weaklink.checker.search.all_stacks import all_stacks
 from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
 from weaklink.checker.search.common import Meter, Scan, finished
 from weaklink.checker.search.decide import compiled
 from weaklink.checker.search.depth_first import depth_first
@@ -117,6 +120,7 @@ def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Sa
         "frontier": run(frontier, model, tasks),
         "depth-first": run(depth_first, model, tasks),
     }
+    verdicts.update(of_puts(model, tasks))
     scan = Scan(model, tasks)
     is_small = scan.table.close(*TABLE)
     if is_small:
@@ -128,6 +132,17 @@ def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Sa
                 verdicts[f"frontier kernel, by {type(steps).__name__.lower()}{way}"] = said
     if thorough and (is_small or getattr(model, "name", "") not in SLOW):
         verdicts["frontier, bare model"] = run(frontier, Bare(model), tasks)
+    return verdicts
+
+
+def of_puts(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
+    """What the searches for queues, stacks and lists say, where it is one."""
+    verdicts = {}
+    if type(model) in PUTS:
+        answers = Answers(model, tasks)
+        verdicts["by answers"] = _told(answers, by_answers(answers, Meter(1 << 40)))
+    if type(model) is Stack:
+        verdicts["all stacks"] = run(all_stacks, model, tasks)
     return verdicts
 
 

@@ -1,0 +1,249 @@
+"""The search for queues, stacks and lists: it orders the answers, and places a put only when an
+answer needs its value.
+
+The other searches guess the order of concurrent puts, and learn that it was wrong only when the
+values come out. By then they have multiplied that guess with all later ones. Here a put *waits*,
+with the stretch of time in which it can have happened. Only takes and reads are put in order, each
+at the earliest moment t that its call, its put's call and the one before it allow.
+
+A take chooses a waiting put p of its value. Another waiting put is *in the way* if it has to leave
+first, wherever it is placed:
+
+- in a queue or a list, if it returned before p was called. So p is placed as early as it can be;
+- in a priority queue, if it is more urgent and returned before t. All are placed as late as they
+  can be;
+- in a stack, if it was called after p's end and ended before t. p is placed at its end (or at t, if
+  that is sooner). Nothing that stays can be pushed between then and t, so a put that ended in that
+  stretch now ends where p does;
+- of an answer that found nothing more, if it ended before t.
+
+What is in the way has to be removed by takes whose answers nobody saw. These do nothing else: in
+any order, such a take can be put off until its element is in the way, or else be left out.
+
+Of two puts of one value, one is not tried if swapping the two turns every order that begins with it
+into one that begins with the other (see `_choices`). The same goes for two equal answers.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
+from heapq import heappop, heappush
+from itertools import accumulate, count
+from typing import Any, NamedTuple
+
+from weaklink.checker.encode.tasks import FOREVER, Task
+from weaklink.checker.model import UNKNOWN, tag
+from weaklink.checker.models.queue import AppendList, FifoQueue, PriorityQueue, Stack, order
+from weaklink.checker.search.common import (
+    SLICE,
+    VALID_DECISION,
+    Decision,
+    Meter,
+    Progress,
+    Scan,
+    Search,
+)
+
+PUTS = {FifoQueue: "enqueue", Stack: "push", PriorityQueue: "insert", AppendList: "append"}
+TOP = 6  # places that agree in so many of their newest puts are likely to fail alike
+
+
+class Put(NamedTuple):
+    """A put that waits: it happened between `call` and `end`."""
+
+    end: int
+    call: int
+    value: Hashable
+    priority: Any
+
+
+class Place(NamedTuple):
+    """How far an order has come. `step` and `done` are of a scan of the answers; `waiting` is
+    sorted; `used` counts the takes without an answer that were needed; `listed` is a list's
+    elements so far."""
+
+    step: int
+    done: int
+    waiting: tuple[Put, ...]
+    used: int
+    listed: tuple[Hashable, ...]
+
+
+class Answers(Scan):
+    """A scan of the takes and reads whose answers are known, and what can be done at each step."""
+
+    def __init__(self, model: Any, tasks: Sequence[Task]) -> None:
+        self._kind = type(model)
+        put = PUTS[self._kind]
+        super().__init__(model, [t for t in tasks if t.f != put and t.result is not UNKNOWN])
+        self._puts = [
+            Put(t.ret, t.call, tag(t.value), order(t.value) if put == "insert" else None)
+            for t in tasks
+            if t.f == put
+        ]
+        calls = [put.call for put in self._puts]
+        self._called = [bisect_left(calls, self.ends(k)) for k in range(len(self.returns))]
+        self._called.append(len(calls))
+        self._lost_puts = [0, *accumulate(put.end == FOREVER for put in self._puts)]
+        self._unseen = [t.call for t in tasks if t.f not in (put, "read") and t.result is UNKNOWN]
+        self._wanted = [_wanted(task) for task in self.tasks]
+
+    def first(self) -> Place:
+        """Where every order begins."""
+        return Place(0, 0, tuple(sorted(self._puts[: self._called[0]])), 0, ())
+
+    def moves(self, place: Place, now: int) -> Iterator[tuple[Place, int]]:
+        """The places one move further, each with its time."""
+        k, done, _, _, listed = place
+        soonest: dict[int, int] = {}
+        for i in sorted(self.opened(k), key=lambda i: self.tasks[i].ret):
+            wanted, t = self._wanted[i], max(now, self.tasks[i].call)
+            if done & self.bits[i] or t >= soonest.get(self.class_of[i], FOREVER):
+                continue
+            soonest[self.class_of[i]] = t
+            if wanted == listed:
+                for at, waiting, used in self._taken(place, None, t):
+                    yield self._after(k, done | self.bits[i], waiting, used, listed), at
+            elif self._kind is not AppendList:
+                for at, waiting, used in self._choices(place, wanted[0], t):
+                    yield self._after(k, done | self.bits[i], waiting, used, listed), at
+            elif i == self.returns[k] and wanted[: len(listed)] == listed:
+                for at, waiting, used in self._choices(place, wanted[len(listed)], now):
+                    yield Place(k, done, waiting, used, wanted[: len(listed) + 1]), at
+
+    def cost(self, place: Place, t: int) -> tuple[int, ...]:
+        """Less for a place that leaves more open: it has needed fewer operations without an answer,
+        it is earlier, and its puts have more room."""
+        room = [put.end - put.call for put in place.waiting if put.end < FOREVER]
+        lost = self._lost_puts[self._called[place.step]] - len(place.waiting) + len(room)
+        return place.used + lost, t, -place.step, -sum(room)
+
+    def _choices(self, place: Place, value: Hashable, t: int) -> Iterator[_Taken]:
+        """The ways to take a value, at t or later.
+
+        Of two puts the one that ends first is taken first, unless it was called later and so costs
+        time, or has more in its way. A stack gives the newer of two that have ended, unless the
+        other lies within it.
+        """
+        puts = [put for put in place.waiting if put.value == value]
+        if self._kind is Stack:
+            latest = -1
+            lost = [put for put in puts if put.end == FOREVER]
+            for put in [*reversed(puts[: len(puts) - len(lost)]), *lost[:1]]:
+                if put.end > t or put.call > latest:
+                    yield from self._taken(place, put, max(t, put.call))
+                    latest = put.call if put.end < t else latest
+            return
+        earliest, least = FOREVER, (FOREVER, 0)
+        for put in puts:
+            if put.call < earliest:
+                earliest = put.call
+                for at, waiting, used in self._taken(place, put, max(t, put.call)):
+                    if (at, used) < least:
+                        least = at, used
+                        yield at, waiting, used
+
+    def _taken(self, place: Place, put: Put | None, t: int) -> Iterator[_Taken]:
+        """What comes of taking a put (None: of finding nothing more), if that can be done."""
+        while t < self.ends(place.step):
+            left = self._left(place.waiting, put, t)
+            used = place.used + len(place.waiting) - len(left) - (put is not None)
+            if used > len(self._unseen):
+                return
+            if used == place.used or self._unseen[used - 1] <= t:
+                yield t, tuple(left), used
+                return
+            t = self._unseen[used - 1]
+
+    def _left(self, waiting: Sequence[Put], put: Put | None, t: int) -> list[Put]:
+        """What waits after a put was taken at t, and what was in its way."""
+        if put is None:
+            return [q for q in waiting if q.end > t]
+        others = [q for q in waiting if q is not put]
+        if self._kind is PriorityQueue:
+            return [q for q in others if q.end > t or q.priority >= put.priority]
+        if self._kind is Stack:
+            return sorted(
+                q._replace(end=put.end) if put.end < q.end < t else q
+                for q in others
+                if q.end > t or q.call < put.end
+            )
+        return [q for q in others if q.end > put.call]
+
+    def _after(
+        self, k: int, done: int, waiting: tuple[Put, ...], used: int, listed: tuple[Hashable, ...]
+    ) -> Place:
+        """The place, moved on to the first step whose answer is not done."""
+        begun, last = k, len(self.returns)
+        while k < last and done & (bit := self.bits[self.returns[k]]):
+            done &= ~bit
+            k += 1
+        if new := self._puts[self._called[begun] : self._called[k]]:
+            waiting = tuple(sorted((*waiting, *new)))
+        return Place(k, done, waiting, used, listed)
+
+
+_Taken = tuple[int, tuple[Put, ...], int]  # the time, what still waits, and `used`
+
+
+def by_answers(scan: Answers, meter: Meter, progress: Progress | None = None) -> Search:
+    """Search for an order. A place is visited again only at an earlier time.
+
+    Places are kept by how many moves led to them. A sweep moves on from the most promising place of
+    each such level in turn. It begins one level before the last; every second sweep begins twice as
+    far back, every fourth four times, and so on. Plain backtracking would try all that follows an
+    early mistake before it undoes the mistake.
+    """
+    progress = progress or Progress()
+    levels: list[list[tuple[Any, int, Place]]] = [[((), -1, scan.first())]]
+    seen: dict[Place, int] = {}
+    alike: Counter[Hashable] = Counter()
+    level = sweep = deepest = spent = held = 0
+    left, ties = 1, count()
+    try:
+        while left:
+            if level == len(levels):
+                sweep += 1
+                level = max(0, level - (sweep & -sweep))
+            heap, level = levels[level], level + 1
+            if not heap:
+                continue
+            _, now, place = heappop(heap)
+            left -= 1
+            if place.step == len(scan.returns):
+                return VALID_DECISION
+            deepest = max(deepest, place.step)
+            progress.passed(scan, place.step)
+            progress.looked(scan, place.step, len(heap))
+            size = 1 + (len(place.waiting) + len(place.listed)) // 32
+            for after, t in scan.moves(place, now):
+                spent += size
+                if t < seen.get(after, FOREVER):
+                    seen[after] = t
+                    top = after.step, after.done, after.used, after.waiting[-TOP:]
+                    alike[top] += 1
+                    if level == len(levels):
+                        levels.append([])
+                    heappush(
+                        levels[level], ((alike[top], *scan.cost(after, t), next(ties)), t, after)
+                    )
+                    left += 1
+                    held, meter.held = held + size, meter.held + size
+            spent += 1
+            if spent >= SLICE:
+                spent = 0
+                yield
+    finally:
+        meter.held -= held
+    return Decision(deepest)
+
+
+def _wanted(task: Task) -> tuple[Hashable, ...]:
+    """The elements that an answer names."""
+    if task.result is None:
+        return ()
+    if task.f != "read":
+        return (tag(task.result),)
+    return tuple(map(tag, task.result)) if type(task.result) is tuple else (UNKNOWN,)
