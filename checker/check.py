@@ -15,6 +15,7 @@ from weaklink.checker.models import MODELS
 from weaklink.checker.search.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,
+    advised,
     default_budget,
     size,
 )
@@ -40,13 +41,14 @@ def check(
 ) -> Result:
     """Whether a history is linearizable for a model.
 
-    `history` may be ops, or the path of a file or run folder; `model` a model, a class of one, or
-    a name as `weaklink check --model` takes it (checker/check.py). `time_limit` is in seconds or a
-    text like "2m", `memory_limit` in bytes or a text like "1GB"; beyond them the verdict is
-    unknown. `split="key"` judges every key by itself, None all as one object. `cas_mismatch=True`
-    says that a compare-and-set without a reason for its failure met another value. `explain=False`
-    leaves out why an invalid history is invalid, which may take longer than the verdict. Raises
-    HistoryError for a file that cannot be read, UserError for an argument that means nothing.
+    `history` may be ops, or the path of a file or run folder; `model` a model, a class of one, or a
+    name as `weaklink check --model` takes it (checker/check.py). `time_limit` is in seconds of
+    processor time or a text like "2m", `memory_limit` in bytes or a text like "1GB"; beyond them
+    the verdict is unknown. `split="key"` judges every key by itself, None all as one object.
+    `cas_mismatch=True` says that a compare-and-set without a reason for its failure met another
+    value. `explain=False` leaves out why an invalid history is invalid, which may take longer than
+    the verdict. Raises HistoryError for a file that cannot be read, UserError for an argument that
+    means nothing.
     """
     if split not in ("key", None):
         raise UserError(f"split is 'key' or None, not {split!r}")
@@ -69,7 +71,7 @@ def check(
         explain=explain,
     )
     budget = default_budget(limit, memory, late=len(history) < SHORT)
-    return checker.check(history, budget)
+    return advised(checker.check(history, budget), "raise time_limit", "raise memory_limit")
 
 
 def _history(history: Any) -> History:

@@ -225,7 +225,7 @@ def check(
             "strong-session-LEVEL or strong-LEVEL too; strict-serializable otherwise",
         ),
     ] = "",
-    time_limit: Annotated[str, typer.Option(help="for each history")] = "60s",
+    time_limit: Annotated[str, typer.Option(help="processor time for each history")] = "60s",
     memory_limit: Annotated[str, typer.Option(help="for each history")] = "1GB",
     split: Annotated[
         str,

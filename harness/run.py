@@ -308,7 +308,7 @@ def check_all(
 ) -> dict[str, Result]:
     """Every checker's result, each within its own time limit; a checker that crashes is unknown,
     with the crash as its cause."""
-    from weaklink.checker.search.budget import DEFAULT_TIME_LIMIT, default_budget
+    from weaklink.checker.search.budget import DEFAULT_TIME_LIMIT, advised, default_budget
 
     results: dict[str, Result] = {}
     for name, checker in checkers.items():
@@ -317,7 +317,11 @@ def check_all(
             if result.verdict not in (VALID, INVALID, UNKNOWN):
                 what = f"its verdict is {result.verdict!r}, not valid, invalid or unknown"
                 raise ValueError(what)
-            results[name] = result
+            results[name] = advised(
+                result,
+                "use `weaklink check RUN` with a longer --time-limit",
+                "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
+            )
         except Exception as error:  # a broken checker must not hide the run
             results[name] = Result(UNKNOWN, f"the checker broke: {type(error).__name__}: {error}")
     return results

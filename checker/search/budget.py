@@ -1,24 +1,33 @@
 """Budgets: how much time and memory a check may take. The one file of this room that looks at the
-clock, and at how much memory this process has."""
+clocks, and at how much memory this process has.
+
+Time limits count processor time, so that a verdict does not depend on how busy the machine is. A
+much longer limit on the wall clock ends a check that hardly gets to run."""
 
 from __future__ import annotations
 
 import os
 import re
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from mmap import PAGESIZE
 
+from msgspec.structs import replace
+
 from weaklink.harness.clock import MS, SECOND, Nanos, show
-from weaklink.harness.contracts.checker import Budget
+from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 
 DEFAULT_TIME_LIMIT: Nanos = 60 * SECOND
 DEFAULT_MEMORY_LIMIT = 2 << 30  # bytes
 EXPLAINING: Nanos = 3 * SECOND  # drawing takes up to two more on a slow machine
+BUSY = 10  # the wall-clock limit is so many times the time limit,
+SPARE: Nanos = 120 * SECOND  # and this much more, for compiling
 LOOK_EVERY: Nanos = 10 * MS  # at the memory, which takes longer than to look at a clock
 
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)I?B?")
+_LIMIT = re.compile(r"\b(time|memory) limit of ")
 _SIZES = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _MOST = 1 << 60  # bytes
 _STATM = "/proc/self/statm"
@@ -26,10 +35,10 @@ _KNOWS_MEMORY = os.path.exists(_STATM)
 
 
 class TimeBudget:
-    """Expires `limit` ns after it was made, at `end`; `clock` says the time in ns. Where `memory`
-    says how many bytes this process has, it expires as well once there are `memory_limit` more:
-    more than there were when it was made, or if `late` when it first looked, LOOK_EVERY after that.
-    Time in which kernels are compiled does not count."""
+    """Expires after `limit` ns of processor time, which `clock` tells, or at `end` of the wall
+    clock. Where `memory` says how many bytes this process has, it expires as well once there are
+    `memory_limit` more: more than there were when it was made, or if `late` when it first looked,
+    LOOK_EVERY after that. Processor time in which kernels are compiled does not count."""
 
     def __init__(
         self,
@@ -39,26 +48,30 @@ class TimeBudget:
         memory_limit: int = DEFAULT_MEMORY_LIMIT,
         *,
         late: bool = False,
+        wall: Callable[[], Nanos] = time.monotonic_ns,
     ) -> None:
-        self._clock = clock
+        self._clock, self._wall = clock, wall
         self.limit = limit
-        self.end = clock() + limit
+        self._begun = clock()
+        self.end = wall() + BUSY * limit + SPARE
         self._memory = memory
         self._memory_limit = memory_limit
         self._most = memory() + memory_limit if memory and not late else None
-        self._look = clock() + LOOK_EVERY
+        self._look = LOOK_EVERY
         self._compiled = _compiling.spent
 
     @property
-    def until(self) -> Nanos:
-        """When the time is up, with what was spent on compiling so far."""
-        return self.end + _compiling.spent - self._compiled
+    def spent(self) -> Nanos:
+        """The processor time that has counted so far."""
+        return self._clock() - self._begun - (_compiling.spent - self._compiled)
 
     def expired(self) -> str | None:
         """Why the check must stop now, or None."""
-        now = self._clock()
-        if now >= self.until:
-            return f"time limit of {show(self.limit)}"
+        now = self.spent
+        if now >= self.limit:
+            return f"processor time limit of {show(self.limit)}"
+        if self._wall() >= self.end:
+            return f"wall-clock time limit of {show(BUSY * self.limit + SPARE)}"
         if self._memory and now >= self._look:
             self._look = now + LOOK_EVERY
             held = self._memory()
@@ -82,23 +95,38 @@ def default_budget(
     *,
     late: bool = False,
 ) -> TimeBudget:
-    """A budget by this machine's clock and this process's memory, from now on. `late` is for what
-    is mostly over before the first look at the memory, which takes longer than some checks."""
+    """A budget by this thread's processor time and this process's memory, from now on. `late` is
+    for what is mostly over before the first look at the memory, which takes longer than some
+    checks."""
     memory = _resident if _KNOWS_MEMORY else None
-    return TimeBudget(time.monotonic_ns, limit, memory, memory_limit, late=late)
+    return TimeBudget(time.thread_time_ns, limit, memory, memory_limit, late=late)
 
 
-def budget_until(end: Nanos, limit: Nanos, memory_limit: int) -> TimeBudget:
-    """A budget of this process that ends with that of another one, since the clock is the machine's
-    and so the same for both."""
+def budget_after(spent: Nanos, end: Nanos, limit: Nanos, memory_limit: int) -> TimeBudget:
+    """What is left of another process's budget, which has `spent` so much. It has the same `end`,
+    since the wall clock is the machine's."""
     budget = default_budget(limit, memory_limit)
+    budget._begun -= spent
     budget.end = end
     return budget
 
 
-class _Compiling:
-    """How long kernels have been compiled for this process, in ns; `tell` hears when that begins
-    (true) and ends."""
+def advised(result: Result, time: str, memory: str) -> Result:
+    """The result; where a limit made it unknown, with how to raise that limit.
+
+    >>> advised(Result("unknown", "memory limit of 1 GB: not decided"), "wait", "buy more").cause
+    'memory limit of 1 GB: not decided. To allow more memory, buy more'
+    """
+    hit = _LIMIT.search(result.cause or "") if result.verdict == UNKNOWN else None
+    if hit is None:
+        return result
+    how = time if hit[1] == "time" else memory
+    return replace(result, cause=f"{result.cause}. To allow more {hit[1]}, {how}")
+
+
+class _Compiling(threading.local):
+    """The processor time that this thread has spent on compiling kernels; `tell` hears when that
+    begins (true) and ends."""
 
     def __init__(self) -> None:
         self._spent = 0
@@ -109,20 +137,20 @@ class _Compiling:
     @property
     def spent(self) -> Nanos:
         """How long kernels have been compiled so far, in ns."""
-        return self._spent + (time.monotonic_ns() - self._begun if self._depth else 0)
+        return self._spent + (time.thread_time_ns() - self._begun if self._depth else 0)
 
     def begin(self) -> None:
         """A kernel is about to be compiled."""
         self._depth += 1
         if self._depth == 1:
-            self._begun = time.monotonic_ns()
+            self._begun = time.thread_time_ns()
             self.tell(True)
 
     def end(self) -> None:
         """A kernel has been compiled."""
         self._depth -= 1
         if self._depth == 0:
-            self._spent += time.monotonic_ns() - self._begun
+            self._spent += time.thread_time_ns() - self._begun
             self.tell(False)
 
 
@@ -131,7 +159,7 @@ _compiling = _Compiling()
 
 @contextmanager
 def compiling() -> Iterator[None]:
-    """What is done within is no time of any budget: it is waiting for a kernel."""
+    """What is done within counts as no processor time: it is waiting for a kernel."""
     _compiling.begin()
     try:
         yield

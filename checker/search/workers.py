@@ -25,7 +25,7 @@ from msgspec import Struct
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.search.budget import (
     TimeBudget,
-    budget_until,
+    budget_after,
     compiling,
     default_budget,
     tell_compiling,
@@ -44,11 +44,12 @@ PATIENCE = SECOND // 2
 
 class Job(Struct, frozen=True):
     """What a worker is to do: the tasks of each key by its place, and the model that judges them;
-    `end` is when the time is up (ns of this machine's clock), of which there were `limit` ns;
-    `memory` is in bytes."""
+    of `limit` ns of processor time for each worker, `spent` are gone; `end` is when the wall-clock
+    limit is reached; `memory` is in bytes."""
 
     model: Any
     keys: dict[int, Sequence[Task]]
+    spent: Nanos
     end: Nanos
     limit: Nanos
     memory: int
@@ -97,11 +98,12 @@ class Workers:
         """Decide the keys within the budget; no process is left."""
         for place in keys:
             self.reached.setdefault(place, Reached(-1, ()))
-        end = limit = NEVER
+        spent, end, limit = 0, NEVER, NEVER
         if isinstance(budget, TimeBudget):
-            end, limit = budget.until, budget.limit
+            spent, end, limit = budget.spent, budget.end, budget.limit
         shares = share(keys, self._jobs)
-        jobs = [Job(model, part, end, limit, memory_limit // len(shares)) for part in shares]
+        memory = memory_limit // len(shares)
+        jobs = [Job(model, part, spent, end, limit, memory) for part in shares]
         try:
             orders = [pickle.dumps(job) for job in jobs]
         except Exception as error:  # pickle raises whatever a model's own code does
@@ -129,7 +131,7 @@ class Workers:
                     heard[key.data] += data
                     is_over = not data
                     for message in _messages(heard[key.data]):
-                        if message.compiling:  # which is no time of this process either
+                        if message.compiling:  # which this process tells the user
                             compiled[key.data].enter_context(compiling())
                         elif message.compiling is False:
                             compiled[key.data].close()
@@ -206,7 +208,7 @@ def work(job: Job, out: BinaryIO) -> Message:
         send(out, Message({place: verdict}))
 
     rounds = Rounds(deciding(job.model, job.keys), job.memory, report)
-    rounds.run(budget_until(job.end, job.limit, job.memory))
+    rounds.run(budget_after(job.spent, job.end, job.limit, job.memory))
     return Message({}, True, rounds.reached, rounds.stopped)
 
 

@@ -337,7 +337,7 @@ def _checker(how: Terms, watch: Watch) -> Checker:
 
 def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
     """The result, and the name of the checker that it is of."""
-    from weaklink.checker.search.budget import default_budget
+    from weaklink.checker.search.budget import advised, default_budget
     from weaklink.harness.progress import counted
 
     with counted(file, "keys decided") as shown:
@@ -354,7 +354,7 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
             return Result(UNKNOWN, f"the model broke: {why}"), ""
     if result.verdict == VALID and not _has_ok(history):
         result = Result(UNKNOWN, "too little observed: no operation was ok")
-    return result, checker.name
+    return advised(result, "raise --time-limit", "raise --memory-limit"), checker.name
 
 
 def _has_ok(history: History) -> bool:

@@ -187,7 +187,7 @@ class Budget(Protocol):
     """What a check may use; made at the edge, since checkers see no clock."""
 
     def expired(self) -> str | None:
-        """Why the check must stop now ("time limit of 60 s"), or None. Cheap to call."""
+        """Why the check must stop now ("memory limit of 1 GB"), or None. Cheap to call."""
         ...
 
 

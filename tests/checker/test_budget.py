@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from weaklink import CasRegister
+from weaklink import CasRegister, Linearizable, Stack
 from weaklink.checker import check
 from weaklink.checker.search.budget import (
     TimeBudget,
     Unlimited,
-    budget_until,
+    budget_after,
     compiling,
     default_budget,
 )
-from weaklink.harness.clock import SECOND
+from weaklink.harness.clock import MS, SECOND
+from weaklink.harness import cli
+from weaklink.harness.readers.foreign import load
+from weaklink.harness.run import check_all
 
 
 def test_compiling_does_not_count_as_time() -> None:
@@ -27,25 +31,52 @@ def test_compiling_does_not_count_as_time() -> None:
     inner: Any = numba.njit(lambda n: n * 2)
     kernel: Any = numba.njit(lambda n: inner(n) + 1)
 
-    budget: Any = default_budget(60 * SECOND)
-    begun = time.monotonic_ns()
+    budget = default_budget()
+    begun = time.thread_time_ns()
     assert kernel(3) == 7
-    took = time.monotonic_ns() - begun
-    assert took > 10**6
-    budget.end = begun + took // 2
-    assert budget.expired() is None
-    budget.end = time.monotonic_ns() - 2 * took
-    assert budget.expired() == "time limit of 60 s"
+    assert budget.spent < (time.thread_time_ns() - begun) / 2
 
 
 def test_nor_does_what_is_still_being_compiled() -> None:
-    budget = default_budget(60 * SECOND)
+    budget = default_budget()
     with compiling():
-        budget.end = time.monotonic_ns()
-        time.sleep(0.01)
-        assert budget.expired() is None
-    budget.end = 0
-    assert budget.expired() == "time limit of 60 s"
+        _work(100 * MS)
+        assert budget.spent < 50 * MS
+    _work(50 * MS)
+    assert budget.spent >= 50 * MS
+
+
+def _work(took: int) -> None:
+    end = time.thread_time_ns() + took
+    while time.thread_time_ns() < end:
+        pass
+
+
+def test_only_processor_time_counts() -> None:
+    budget = default_budget(50 * MS)
+    time.sleep(0.1)
+    assert budget.expired() is None
+    _work(50 * MS)
+    assert budget.expired() == "processor time limit of 50 ms"
+
+
+def test_the_wall_clock_is_a_second_limit() -> None:
+    times = iter([0, 719 * SECOND, 720 * SECOND])
+    budget = TimeBudget(lambda: 0, 60 * SECOND, wall=lambda: next(times))
+    assert [budget.expired(), budget.expired()] == [None, "wall-clock time limit of 720 s"]
+
+
+def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFixture[str]) -> None:
+    file = Path(__file__).parent / "cases/slow-stack.jsonl"
+    cause = check.check(file, "stack", time_limit=1e-9).cause or ""
+    assert cause.startswith("processor time limit of 1 ns: ")
+    assert cause.endswith(". To allow more time, raise time_limit")
+    cause = check.check(file, "stack", memory_limit=1000).cause or ""
+    assert cause.endswith(". To allow more memory, raise memory_limit")
+    assert cli.main(["check", str(file), "--model", "stack", "--time-limit", "1ns"]) == 2
+    assert "To allow more time, raise --time-limit" in " ".join(capsys.readouterr().out.split())
+    (result,) = check_all({"it": Linearizable(Stack())}, load(file), 1).values()
+    assert (result.cause or "").endswith("`weaklink check RUN` with a longer --time-limit")
 
 
 def test_memory_beyond_the_limit_is_the_reason() -> None:
@@ -63,9 +94,10 @@ def test_a_late_budget_counts_from_its_first_look_at_the_memory() -> None:
     assert [budget.expired() for _ in range(3)] == [None, None, "memory limit of 50 B"]
 
 
-def test_a_budget_of_another_process_ends_with_it() -> None:
-    budget = budget_until(0, 5 * 10**9, 1 << 30)
-    assert budget.expired() == "time limit of 5 s"
+def test_a_budget_of_another_process_goes_on_where_that_is() -> None:
+    spent = budget_after(5 * SECOND, 1 << 62, 5 * SECOND, 1 << 30)
+    assert spent.expired() == "processor time limit of 5 s"
+    assert budget_after(0, 0, 5 * SECOND, 1 << 30).expired() == "wall-clock time limit of 170 s"
 
 
 def test_check_gives_its_memory_limit_to_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,18 @@ class Compiled(CasRegister):
     def initial(self) -> Any:
         with compiling():
             return super().initial()
+
+
+class Stalled(CasRegister):
+    """A model whose process stands still for a second, as on a busy machine."""
+
+    has_slept = False
+
+    def initial(self) -> Any:
+        if not self.has_slept:
+            self.has_slept = True
+            time.sleep(1)
+        return super().initial()
 
 
 def run(model: Any, encoded: Encoded, budget: Any, memory: int = LIMIT) -> Any:
@@ -76,7 +89,12 @@ def test_workers_stop_at_the_time_limit() -> None:
     encoded = encode(hard(), CasRegister(), None)
     found, workers = run(CasRegister(), encoded, default_budget(SECOND))
     assert found == {}
-    assert workers.stopped == "time limit of 1 s"
+    assert workers.stopped == "processor time limit of 1 s"
+
+
+def test_workers_do_not_count_the_time_in_which_they_do_not_run() -> None:
+    found, workers = run(Stalled(), some_keys(), default_budget(SECOND // 2))
+    assert (len(found), workers.stopped) == (5, None)
 
 
 def test_what_workers_compile_is_no_time_of_who_asks() -> None:
