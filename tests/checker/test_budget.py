@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
+import repeats
 
 from weaklink import CasRegister, Linearizable, Stack
 from weaklink.checker import check
@@ -17,8 +19,8 @@ from weaklink.checker.search.budget import (
     compiling,
     default_budget,
 )
-from weaklink.harness.clock import MS, SECOND
 from weaklink.harness import cli
+from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.readers.foreign import load
 from weaklink.harness.run import check_all
 
@@ -71,7 +73,10 @@ def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFi
     cause = check.check(file, "stack", time_limit=1e-9).cause or ""
     assert cause.startswith("processor time limit of 1 ns: ")
     assert cause.endswith(". To allow more time, raise time_limit")
-    cause = check.check(file, "stack", memory_limit=1000).cause or ""
+    cause = (
+        check.check(repeats.history(Random(0), "stack", 2000), "stack", memory_limit=1000).cause
+        or ""
+    )
     assert cause.endswith(". To allow more memory, raise memory_limit")
     assert cli.main(["check", str(file), "--model", "stack", "--time-limit", "1ns"]) == 2
     assert "To allow more time, raise --time-limit" in " ".join(capsys.readouterr().out.split())
