@@ -24,12 +24,12 @@ ELEMENTS = {
 TAKE_ONE = (*REGISTERS, *VALUES, *ELEMENTS)
 
 _SETTLE = READS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
-_OF_EMPTY = ("missed", "relaxed")  # shortcuts that are only proved of what starts empty
 
 
 class Filled:
-    """A model of VALUES or ELEMENTS that holds `value` at first. Only the search decides it, since
-    the exact algorithms know their models by type. Raises ValueError for what it cannot hold."""
+    """A model of VALUES or ELEMENTS that holds `value` at first. It is decided and explained as a
+    user's own model is, since the exact algorithms and the headlines take an empty start for
+    granted. Raises ValueError for what it cannot hold."""
 
     def __init__(self, model: Any, value: Any) -> None:
         name, value = model.name, freeze(value)
@@ -42,7 +42,7 @@ class Filled:
         for f, each in puts:
             self._first = model.step(self._first, f, each, UNKNOWN)
         for member in dir(model):
-            if not member.startswith("_") and member not in ("initial", *_OF_EMPTY):
+            if not member.startswith("_") and member != "initial":
                 setattr(self, member, getattr(model, member))
 
     def initial(self) -> Hashable:

@@ -246,7 +246,7 @@ def check(
             "a file with one pair a line. See docs/reference/histories.md",
         ),
     ] = "",
-    time_limit: Annotated[str, typer.Option(help="for each history")] = "60s",
+    time_limit: Annotated[str, typer.Option(help="processor time for each history")] = "60s",
     memory_limit: Annotated[str, typer.Option(help="for each history")] = "1GB",
     split: Annotated[
         str,

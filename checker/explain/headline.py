@@ -217,7 +217,7 @@ def increments(model: Any, tasks: Sequence[Task], wrong: Task) -> tuple[int, int
     acknowledged before its call, and all that was called before its return; an increment counts
     itself. None for anything but a counter that only grows."""
     adds = [task for task in tasks if task.f == "increment"]
-    if _name(model) not in ("counter", "kv") or not adds:
+    if _name(model) not in ("counter", "kv") or not adds or model.initial() not in (0, (None,)):
         return None
     is_plain = all(t.f == "read" or (t.f == "increment" and type(t.value) is int) for t in tasks)
     if not is_plain or any(t.value < 0 for t in adds) or type(wrong.result or 0) is not int:

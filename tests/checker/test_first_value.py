@@ -49,6 +49,14 @@ def test_a_hint_says_how_to_give_the_first_value(
     assert "--initial" not in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("model", ["counter:9", "kv:9"])
+def test_an_explanation_does_not_count_from_zero(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str
+) -> None:
+    assert judged(tmp_path, [("increment", 1, 10), ("read", None, 8)], "--model", model) == 1
+    assert "had certainly been added" not in capsys.readouterr().out
+
+
 def test_no_hint_where_the_first_value_was_overwritten(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
