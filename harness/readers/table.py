@@ -360,7 +360,7 @@ class _Reader:
             return [[None] for _ in records]
         unit = self._unit(records, fields)
         times = [[self._time(record, field, unit[field]) for field in fields] for record in records]
-        first = min(row[0] for row in times)
+        first = min(row[0] or 0 for row in times)
         zero = 0 if 0 <= first < _SINCE_1970 else first
         for record, row in zip(records, times, strict=True):
             row[:] = [None if time is None else time - zero for time in row]
