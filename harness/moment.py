@@ -24,7 +24,7 @@ LOGS, CREATES, WRITES = "logs", "creates", "writes"  # a regular expression, or 
 OF_CORES, OF_PROGRAMS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
 ADDED, REMOVED = "member-added", "member-removed"
 SNAPSHOT = "Snapshot"  # is persisted by any Snapshot or Compact, whatever its record
-RARE, SELDOM = "rare", 20  # stands for any type that has not come so many times in the run
+RARE, SELDOM = "rare", (1, 2, 4, 8, 16)  # stands for any type, when it comes for these times
 
 # What programs usually log at such moments.
 LOGGED = (
@@ -109,11 +109,17 @@ def moments_of(built: System) -> list[Any]:
             kinds[0] = [*kinds[0], ADDED, REMOVED]
         kinds.append([{verb: name} for verb in (SENDS, RECEIVES) for name in names[verb]])
         kinds.append([{PERSISTS: name} for name in names[PERSISTS]])
-        kinds += [[{verb: RARE} for verb in OF_CORES if names[verb]], [{RECEIVES: RARE}]]
+        kinds += [rare_moments(built), [{RECEIVES: RARE}]]
     else:
         kinds += [[{CREATES: "*"}, {WRITES: "*"}], [{LOGS: pattern} for pattern in LOGGED]]
     most = max(map(len, kinds))
     return [one for kind in kinds if kind for one in [*kind] * round(most / len(kind))]
+
+
+def rare_moments(built: System) -> list[Any]:
+    """The values for `when` that stand for whatever the nodes of this system seldom do."""
+    names = _names(built) if _has_cores(built) else {}
+    return [{verb: RARE} for verb, types in names.items() if types]
 
 
 def _has_cores(system: System) -> bool:
@@ -144,7 +150,8 @@ class Awaited:
 
     def __init__(self, awaited: Iterable[str], tell: Callable[[NodeId, str, str], object]) -> None:
         self._moments, self._tell = dict.fromkeys(awaited), tell
-        self._times = Counter[str]()  # that each type has come, where a fault waits for rare ones
+        self._times = Counter[tuple[str, str]]()  # of each type, where a fault waits for rare ones
+        self._heard: dict[NodeId, str] = {}  # the type of the last message that each node received
         self._unfinished: dict[NodeId, bytes] = {}  # the last line of each log
 
     def has(self, *verbs: str) -> bool:
@@ -157,12 +164,16 @@ class Awaited:
             self._tell(node, change, f"is {change.removeprefix('member-')} as a member")
 
     def named(self, node: NodeId, verb: str, name: str) -> None:
-        """A node SENDS, RECEIVES or PERSISTS something of the type with this name."""
+        """A node SENDS, RECEIVES or PERSISTS something of the type with this name. A record is
+        rare also where it seldom follows the last message: a snapshot from another node, say."""
+        if verb == RECEIVES:
+            self._heard[node] = name
         if (moment := f"{verb} {name.lower()}") in self._moments:
             self._tell(node, moment, f"{verb} {name}")
         if (rare := f"{verb} {RARE}") in self._moments:
-            self._times[moment] += 1
-            if self._times[moment] <= SELDOM:
+            kind = moment, self._heard.get(node, "") if verb == PERSISTS else ""
+            self._times[kind] += 1
+            if self._times[kind] in SELDOM:
                 self._tell(node, rare, f"{verb} {name}")
 
     def effect(self, node: NodeId, effect: Effect) -> None:

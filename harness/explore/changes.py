@@ -77,13 +77,16 @@ def _shorter(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """More clients, that stay where something goes wrong. Readers only where a read promises the
-    same at every node."""
+    same at every node. Readers see an old value soonest among few keys. Writers need many: a write
+    that is never answered excuses much of what happens to its key."""
     database = foreign(build.system_of(plan))
     readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
     if plan.witnesses or plan.ops or (database and database.slow_clients):
         return plan
     more = Witnesses(readers if database is None or database.reads_anywhere else 0, writers)
-    return replace(plan, witnesses=more, concurrency=plan.concurrency + len(more))
+    plan = replace(plan, witnesses=more, concurrency=plan.concurrency + len(more))
+    keys = rng.choice((20, 50) if more.writers else (1, 2))
+    return if_valid(_with_option(plan, "keys", keys), plan) if rng.random() < 0.6 else plan
 
 
 def _clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:

@@ -15,7 +15,7 @@ from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.explore import edges
 from weaklink.harness.explore.edges import between
 from weaklink.harness.fault_interval import LEADING
-from weaklink.harness.moment import moments_of
+from weaklink.harness.moment import moments_of, rare_moments
 from weaklink.harness.plan.model import Named, Plan, exact
 from weaklink.harness.plan.option import SCHEDULE
 from weaklink.harness.sim.options import Options
@@ -71,6 +71,8 @@ class Faults:
     def any(self) -> Named:
         """A fault of any kind. One that a plan has mostly gets another schedule."""
         rng, kind = self._rng, self._rng.choice(self._kinds)
+        if kind == "kill" and rng.random() < 0.2:
+            return self.ambush()
         known = [fault for fault in self._known if fault.name == kind]
         if kind in self._usual and not (known and rng.random() < 0.25):
             return self._usual_one(kind)
@@ -98,11 +100,16 @@ class Faults:
         return Named(kind, {"targets": targets, **times})
 
     def ambush(self) -> Named:
-        """A node is killed at a moment of its own or of another's."""
+        """A node is killed at a moment of its own or of another's. Or each node is killed in the
+        middle of whatever it seldom does, and is back in time for the next such moment."""
+        rng, (low, high) = self._rng, self._lasts
         if "kill" not in self._kinds:
             return self.any()
-        lasts = self._span(*self._lasts)
-        return Named("kill", {"targets": self._one, **self._at_a_moment(lasts)})
+        if (rare := rare_moments(self._built)) and rng.random() < 0.5:
+            when = rng.choice((*rare, rare[-1]))  # most often while it writes
+            lasts = _ms(between(rng, low, 3 * low))
+            return Named("kill", {"targets": THAT_NODE, "when": when, "for": lasts})
+        return Named("kill", {"targets": self._one, **self._at_a_moment(self._span(low, high))})
 
     def copies(self) -> Named:
         """Some of all messages come again, perhaps when much has changed. This hinders nobody, so
@@ -177,7 +184,7 @@ class Faults:
 
     def _at_a_moment(self, lasts: float) -> dict[str, Any]:
         rng, built = self._rng, self._built
-        sync = duration(self._plan.options.get("fsync", Options().fsync))  # between two writes
+        sync = duration(self._plan.options.get("fsync", exact(Options().fsync)))  # of one write
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)
         )

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, Nanos
+from weaklink.harness.clock import MS, SECOND, Nanos
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.generator.contract import (
     Context,
@@ -26,7 +26,9 @@ from weaklink.harness.generator.contract import (
 )
 from weaklink.harness.op import INVOKE, NEMESIS, Op
 
-GAP = 15 * MS  # before the next write, for each that waits: so some are left when others took over
+# Writers that get no answer are used up in about this time, however many there are. Each waits
+# longer than the one before it, so some are left when other nodes have taken over.
+USED_UP = 2 * SECOND
 
 
 class Witnessed(Struct, frozen=True):
@@ -46,7 +48,8 @@ class Witnessed(Struct, frozen=True):
 
     def op(self, ctx: Context) -> Step:
         witnesses = self.readers | self.writers
-        due = self.wrote + GAP * (self.writers & ~ctx.free).bit_count()
+        waiting, writers = (self.writers & ~ctx.free).bit_count(), self.writers.bit_count()
+        due = self.wrote + (waiting and 2 * USED_UP * waiting // writers**2)
         resting = witnesses if not self.at else self.writers if ctx.time < due else 0
         ctx = replace(ctx, free=ctx.free & ~resting) if resting else ctx
         step = self.inner.op(ctx)

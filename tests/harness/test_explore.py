@@ -9,6 +9,7 @@ import pytest
 from tests.seeds import Seeds
 from weaklink.harness.build import load_plan, validate
 from weaklink.harness.cli import main
+from weaklink.harness.clock import SECOND, duration
 from weaklink.harness.explore import drawn, promising
 from weaklink.harness.plan.model import Plan, dump_plan
 
@@ -45,6 +46,12 @@ def test_clocks_and_disks_are_left_to_plans_that_have_them(seeds: Seeds) -> None
     base = plans("raft-[kp]*.yaml")
     faults = {fault.name for seed in seeds(50) for fault in drawn(base, seed).nemesis}
     assert {"partition", "packet", "kill", "pause", "restart"} == faults
+
+
+def test_a_fault_that_waits_for_a_moment_comes_soon_after_it(seeds: Seeds) -> None:
+    base = plans("raft-[kp]*.yaml")
+    faults = [fault for seed in seeds(50) for fault in drawn(base, seed).nemesis]
+    assert max(duration(fault.options.get("after", 0)) for fault in faults) < SECOND
 
 
 @pytest.mark.usefixtures("here")

@@ -136,6 +136,15 @@ def test_only_whole_lines_of_a_log_and_files_that_fit_are_moments():
     assert told == ["logs 'compacting'", "creates old/7.snap", "writes wal/log"]
 
 
+def test_a_common_record_is_rare_after_a_message_that_it_seldom_follows():
+    told = []
+    awaited = Awaited(["persists rare"], lambda *it: told.append(it))
+    for message in ["Append"] * 100 + ["Install"]:
+        awaited.named("n1", "receives", message)
+        awaited.named("n1", "persists", "Image")
+    assert len(told) == 5 + 1
+
+
 def test_a_line_that_never_ends_is_not_kept_whole():
     told = []
     awaited = Awaited(["logs ^begin.*x$"], lambda *it: told.append(it))

@@ -50,9 +50,12 @@ def test_they_rest_until_a_fault_and_then_stay_where_it_was() -> None:
     assert {op.f for op in theirs if thread(op) >= 4} == {"write"}
 
 
-def test_writes_go_out_while_others_wait() -> None:
-    unanswered = [op for op in asked() if op.f == "write" and SECOND < op.time < 1500 * MS]
-    assert len([op for op in unanswered if op.node == "n2"]) >= 5
+def test_writes_go_out_while_others_wait_and_some_are_left_for_later() -> None:
+    pause = {"fault": "pause", "targets": "all", "at": "500ms", "for": "3s"}
+    ops = asked(system={"name": "raft", "timeout": "3s"}, nemesis=[pause])
+    times = [op.time for op in ops if op.f == "write" and thread(op) >= 4]
+    assert len(times) == 6
+    assert times[1] - times[0] < 300 * MS and times[-1] - times[0] > 1500 * MS
 
 
 def test_a_workload_that_only_writes_leaves_readers_idle() -> None:
