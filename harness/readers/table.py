@@ -123,6 +123,8 @@ class _Reader:
         said = [f"read as --columns {','.join(guessed)}"] if guessed else []
         said += [f"not used: {', '.join(self.unused)}"] if self.unused else []
         self.notes += ["; ".join(said)] if said else []
+        if not {"type", "error"} & {*self.column}:
+            self.notes.append("no column is the `type`: an operation with an end counts as ok")
 
     def rows(self) -> list[Row]:
         records = self._wanted()

@@ -92,6 +92,11 @@ def test_times_keep_all_their_digits(start: str, end: str, columns: str, lasts: 
     assert answer.time - call.time == lasts
 
 
+def test_a_column_that_is_not_used_is_named() -> None:
+    first, second, *_ = read("op,value,start,end,http\nwrite,1,1,2,504\n").taken
+    assert first.endswith("not used: http") and second.endswith("counts as ok")
+
+
 def test_names_on_the_command_line_and_in_a_file_are_the_same() -> None:
     text = "who,verb,was,body,reply,t0,t1,http\n1,SET,,5,OK,1,2,201\n1,swap,5,6,false,2,3,200\n"
     text += "1,PING,,,,3,4,200\n1,SET,,7,,4,50,504\n1,GET /k,,,5,5,6,200\n1,SET,,8,,6,7,409\n"
