@@ -31,7 +31,11 @@ from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from heapq import heappop, heappush
 from itertools import accumulate, count
-from typing import Any, NamedTuple
+from operator import attrgetter
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.model import UNKNOWN, tag
@@ -50,7 +54,7 @@ PUTS = {FifoQueue: "enqueue", Stack: "push", PriorityQueue: "insert", AppendList
 TOP = 6  # places that agree in so many of their newest puts are likely to fail alike
 
 
-class Put(NamedTuple):
+class Put(Struct, frozen=True, order=True, cache_hash=True, gc=False):
     """A put that waits: it happened between `call` and `end`."""
 
     end: int
@@ -59,7 +63,7 @@ class Put(NamedTuple):
     priority: Any
 
 
-class Place(NamedTuple):
+class Place(Struct, frozen=True, cache_hash=True, gc=False):
     """How far an order has come. `step` and `done` are of a scan of the answers; `waiting` is
     sorted; `used` counts the takes without an answer that were needed; `listed` is a list's
     elements so far."""
@@ -69,6 +73,9 @@ class Place(NamedTuple):
     waiting: tuple[Put, ...]
     used: int
     listed: tuple[Hashable, ...]
+
+
+_Taken = tuple[int, tuple[Put, ...], int]  # the time, what still waits, and `used`
 
 
 class Answers(Scan):
@@ -96,7 +103,7 @@ class Answers(Scan):
 
     def moves(self, place: Place, now: int) -> Iterator[tuple[Place, int]]:
         """The places one move further, each with its time."""
-        k, done, _, _, listed = place
+        k, done, listed = place.step, place.done, place.listed
         soonest: dict[int, int] = {}
         for i in sorted(self.opened(k), key=lambda i: self.tasks[i].ret):
             wanted, t = self._wanted[i], max(now, self.tasks[i].call)
@@ -115,10 +122,11 @@ class Answers(Scan):
 
     def cost(self, place: Place, t: int) -> tuple[int, ...]:
         """Less for a place that leaves more open: it has needed fewer operations without an answer,
-        it is earlier, and its puts have more room."""
-        room = [put.end - put.call for put in place.waiting if put.end < FOREVER]
-        lost = self._lost_puts[self._called[place.step]] - len(place.waiting) + len(room)
-        return place.used + lost, t, -place.step, -sum(room)
+        it is earlier, and a stack's puts have more room."""
+        answered = _ended(place.waiting, FOREVER)
+        lost = self._lost_puts[self._called[place.step]] - (len(place.waiting) - answered)
+        room = sum(q.end - q.call for q in place.waiting[:answered]) if self._kind is Stack else 0
+        return place.used + lost, t, -place.step, -room
 
     def _choices(self, place: Place, value: Hashable, t: int) -> Iterator[_Taken]:
         """The ways to take a value, at t or later.
@@ -127,8 +135,8 @@ class Answers(Scan):
         time, or has more in its way. A stack gives the newer of two that have ended, unless the
         other lies within it.
         """
-        puts = [put for put in place.waiting if put.value == value]
         if self._kind is Stack:
+            puts = [put for put in place.waiting if put.value == value]
             latest = -1
             lost = [put for put in puts if put.end == FOREVER]
             for put in [*reversed(puts[: len(puts) - len(lost)]), *lost[:1]]:
@@ -137,13 +145,15 @@ class Answers(Scan):
                     latest = put.call if put.end < t else latest
             return
         earliest, least = FOREVER, (FOREVER, 0)
-        for put in puts:
-            if put.call < earliest:
+        for put in place.waiting:
+            if put.call < earliest and put.value == value:
                 earliest = put.call
                 for at, waiting, used in self._taken(place, put, max(t, put.call)):
                     if (at, used) < least:
                         least = at, used
                         yield at, waiting, used
+                if least == (t, place.used):
+                    return
 
     def _taken(self, place: Place, put: Put | None, t: int) -> Iterator[_Taken]:
         """What comes of taking a put (None: of finding nothing more), if that can be done."""
@@ -153,24 +163,23 @@ class Answers(Scan):
             if used > len(self._unseen):
                 return
             if used == place.used or self._unseen[used - 1] <= t:
-                yield t, tuple(left), used
+                yield t, left, used
                 return
             t = self._unseen[used - 1]
 
-    def _left(self, waiting: Sequence[Put], put: Put | None, t: int) -> list[Put]:
-        """What waits after a put was taken at t, and what was in its way."""
+    def _left(self, waiting: tuple[Put, ...], put: Put | None, t: int) -> tuple[Put, ...]:
+        """What still waits once a put is taken at t, and what was in its way is removed."""
         if put is None:
-            return [q for q in waiting if q.end > t]
-        others = [q for q in waiting if q is not put]
+            return waiting[_ended(waiting, t) :]
+        at = bisect_left(waiting, put)
+        others = waiting[:at] + waiting[at + 1 :]
         if self._kind is PriorityQueue:
-            return [q for q in others if q.end > t or q.priority >= put.priority]
-        if self._kind is Stack:
-            return sorted(
-                q._replace(end=put.end) if put.end < q.end < t else q
-                for q in others
-                if q.end > t or q.call < put.end
-            )
-        return [q for q in others if q.end > put.call]
+            return tuple([q for q in others if q.end > t or q.priority >= put.priority])
+        if self._kind is not Stack:
+            return others[_ended(others, put.call) :]
+        low, high = _ended(others, min(put.end, t)), _ended(others, t)
+        below = [replace(q, end=put.end) for q in others[low:high] if q.call < put.end]
+        return others[:low] + tuple(sorted(below)) + others[high:]
 
     def _after(
         self, k: int, done: int, waiting: tuple[Put, ...], used: int, listed: tuple[Hashable, ...]
@@ -185,33 +194,16 @@ class Answers(Scan):
         return Place(k, done, waiting, used, listed)
 
 
-_Taken = tuple[int, tuple[Put, ...], int]  # the time, what still waits, and `used`
-
-
 def by_answers(scan: Answers, meter: Meter, progress: Progress | None = None) -> Search:
-    """Search for an order. A place is visited again only at an earlier time.
-
-    Places are kept by how many moves led to them. A sweep moves on from the most promising place of
-    each such level in turn. It begins one level before the last; every second sweep begins twice as
-    far back, every fourth four times, and so on. Plain backtracking would try all that follows an
-    early mistake before it undoes the mistake.
-    """
+    """Search for an order. A place is visited again only at an earlier time."""
     progress = progress or Progress()
-    levels: list[list[tuple[Any, int, Place]]] = [[((), -1, scan.first())]]
+    levels: list[list[Any]] = [[(-1, scan.first())]]  # heaps of (rank ..., time, place)
     seen: dict[Place, int] = {}
     alike: Counter[Hashable] = Counter()
-    level = sweep = deepest = spent = held = 0
-    left, ties = 1, count()
+    deepest = spent = held = 0
     try:
-        while left:
-            if level == len(levels):
-                sweep += 1
-                level = max(0, level - (sweep & -sweep))
-            heap, level = levels[level], level + 1
-            if not heap:
-                continue
-            _, now, place = heappop(heap)
-            left -= 1
+        for heap, following in _sweeps(levels):
+            *_, now, place = heappop(heap)
             if place.step == len(scan.returns):
                 return VALID_DECISION
             deepest = max(deepest, place.step)
@@ -224,13 +216,8 @@ def by_answers(scan: Answers, meter: Meter, progress: Progress | None = None) ->
                     seen[after] = t
                     top = after.step, after.done, after.used, after.waiting[-TOP:]
                     alike[top] += 1
-                    if level == len(levels):
-                        levels.append([])
-                    heappush(
-                        levels[level], ((alike[top], *scan.cost(after, t), next(ties)), t, after)
-                    )
-                    left += 1
                     held, meter.held = held + size, meter.held + size
+                    heappush(following, (alike[top], *scan.cost(after, t), held, t, after))
             spent += 1
             if spent >= SLICE:
                 spent = 0
@@ -238,6 +225,32 @@ def by_answers(scan: Answers, meter: Meter, progress: Progress | None = None) ->
     finally:
         meter.held -= held
     return Decision(deepest)
+
+
+def _sweeps(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
+    """The level to take a place from, and the one that its moves lead to, until all are empty.
+
+    A level has the places that so many moves led to. A sweep takes one from each level in turn. It
+    covers the last level; every second sweep covers the last two, every fourth the last four, and
+    so on. Plain backtracking would try all that follows an early mistake before it undoes that.
+    """
+    for sweep in count(1):
+        while levels and not levels[-1]:
+            levels.pop()
+        if not levels:
+            return
+        at = max(0, len(levels) - (sweep & -sweep))
+        while at < len(levels):
+            if levels[at]:
+                if at + 1 == len(levels):
+                    levels.append([])
+                yield levels[at], levels[at + 1]
+            at += 1
+
+
+def _ended(waiting: Sequence[Put], t: int) -> int:
+    """How many of the waiting puts ended before t."""
+    return bisect_left(waiting, t, key=attrgetter("end"))
 
 
 def _wanted(task: Task) -> tuple[Hashable, ...]:
