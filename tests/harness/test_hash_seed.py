@@ -56,10 +56,10 @@ def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def said(hash_seed: str, *command: str) -> str:
+def said(hash_seed: str, *command: str, ends_with: int = 0) -> str:
     environment = {**os.environ, "PYTHONPATH": ".", "PYTHONHASHSEED": hash_seed}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300)
-    assert not done.returncode, done.stdout + done.stderr
+    assert done.returncode == ends_with, done.stdout + done.stderr
     return done.stdout
 
 
@@ -84,6 +84,18 @@ def test_commands_workers_replays_and_the_library_agree():
     # A plan in code stays in its process. It says so, and shows that the order matters here.
     assert UNFIXED in library("2", PLAN, "code")
     assert history("code") != history("one")
+
+
+@pytest.mark.real
+@pytest.mark.ci
+@pytest.mark.parametrize("campaign", ["explore", "chaos"])
+def test_campaigns_agree_too(campaign: str):
+    kill = {"fault": "kill", "targets": "n1", "at": "300ms", "for": "50ms", "every": "300ms"}
+    Path("lossy.yaml").write_text(repr({**PLAN, "nemesis": [kill]}))  # only failures are kept
+    for it in "12":
+        options = "--seed", "0", "--budget", "0s", "--jobs", it, "--results", it
+        said(it, WEAKLINK, campaign, "lossy.yaml", *options, ends_with=1)
+    assert history("1") in {it.read_bytes() for it in Path("2").glob("*/2*/history.jsonl")}
 
 
 def test_the_command_starts_again_once_and_leaves_the_users_value_to_what_it_starts():
