@@ -10,11 +10,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.first_value import ELEMENTS, VALUES, Filled
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models import MODELS
 from weaklink.checker.search.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,
+    advised,
     default_budget,
     size,
 )
@@ -40,13 +42,14 @@ def check(
 ) -> Result:
     """Whether a history is linearizable for a model.
 
-    `history` may be ops, or the path of a file or run folder; `model` a model, a class of one, or
-    a name as `weaklink check --model` takes it (checker/check.py). `time_limit` is in seconds or a
-    text like "2m", `memory_limit` in bytes or a text like "1GB"; beyond them the verdict is
-    unknown. `split="key"` judges every key by itself, None all as one object. `cas_mismatch=True`
-    says that a compare-and-set without a reason for its failure met another value. `explain=False`
-    leaves out why an invalid history is invalid, which may take longer than the verdict. Raises
-    HistoryError for a file that cannot be read, UserError for an argument that means nothing.
+    `history` may be ops, or the path of a file or run folder; `model` a model, a class of one, or a
+    name as `weaklink check --model` takes it (checker/check.py). `time_limit` is in seconds of
+    processor time or a text like "2m", `memory_limit` in bytes or a text like "1GB"; beyond them
+    the verdict is unknown. `split="key"` judges every key by itself, None all as one object.
+    `cas_mismatch=True` says that a compare-and-set without a reason for its failure met another
+    value. `explain=False` leaves out why an invalid history is invalid, which may take longer than
+    the verdict. Raises HistoryError for a file that cannot be read, UserError for an argument that
+    means nothing.
     """
     if split not in ("key", None):
         raise UserError(f"split is 'key' or None, not {split!r}")
@@ -69,7 +72,7 @@ def check(
         explain=explain,
     )
     budget = default_budget(limit, memory, late=len(history) < SHORT)
-    return checker.check(history, budget)
+    return advised(checker.check(history, budget), "raise time_limit", "raise memory_limit")
 
 
 def _history(history: Any) -> History:
@@ -115,9 +118,9 @@ def named(text: str, also: frozenset[str] = frozenset()) -> Any:
     """The model that a text names.
 
     A name of MODELS, perhaps with an argument, as JSON or as plain text: "cas-register:0" is 0 at
-    first, "semaphore:3" has 3 permits. Or "module:Class" (or a function without parameters), for a
-    model of one's own. `also` are other names that the caller knows. Raises UserError that says
-    what is wrong.
+    first, "stack:[1, 2]" holds these, "semaphore:3" has 3 permits. Or "module:Class" (or a function
+    without parameters), for a model of one's own. `also` are other names that the caller knows.
+    Raises UserError that says what is wrong.
 
     >>> type(named("register")).__name__, named("semaphore:3").initial()
     ('Register', 0)
@@ -139,10 +142,11 @@ def _bundled(name: str, more: str) -> Any:
         argument = json.loads(more)
     except ValueError:
         argument = more
-    if not signature(MODELS[name]).parameters:
+    is_filled = name in VALUES or name in ELEMENTS
+    if not is_filled and not signature(MODELS[name]).parameters:
         raise UserError(f"model {name!r} takes no argument, not {more!r}")
     try:
-        return MODELS[name](argument)
+        return Filled(MODELS[name](), argument) if is_filled else MODELS[name](argument)
     except (TypeError, ValueError, AttributeError) as error:
         raise UserError(f"model {name!r} does not take {more!r}: {error}") from error
 
