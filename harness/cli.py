@@ -200,8 +200,8 @@ def check(
         list[str],
         typer.Argument(
             metavar="HISTORY...",
-            help="history.jsonl, history.edn, jepsen.log, CSV, OpenTelemetry spans, run folders; "
-            "- is the standard input",
+            help="history.jsonl, history.edn, jepsen.log, CSV, OpenTelemetry spans, run folders, "
+            "etcd's robustness reports; - is the standard input",
         ),
     ],
     model: Annotated[

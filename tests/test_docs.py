@@ -40,8 +40,8 @@ BEFORE = {  # what a command needs, by its words: another command
     r"< commands": "echo nodes > commands",
 }
 NEEDS = {  # and abilities, as `weaklink doctor` calls them
-    r"namespaces|etcd-faults": "hosts: namespaces",
-    r"etcd": "system: etcd",
+    r"namespaces|etcd-(faults|robustness)": "hosts: namespaces",
+    r"etcd(?!-report)": "system: etcd",
     r"redis-": "system: redis",
     r"rabbitmq": "system: rabbitmq",
     r"jetstream": "system: nats",

@@ -27,7 +27,7 @@ from weaklink.harness.readers.etcd import (
 
 # Each promise by its name, which for watches is etcd's own, and what it means that it is broken.
 HEADLINES = {
-    "linearizable": "An answer was older than one that had been given before it was asked for",
+    "linearizable": "An answer was out of date",
     "revision": "The revisions of the store do not add up",
     "range": "A read did not return what the store held",
     "transaction": "A transaction did not do what its conditions and steps say",

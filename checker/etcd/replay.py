@@ -117,6 +117,7 @@ class _Replay:
         if "linearizable" not in self.first:  # else nothing follows from the times
             self._keep(line.reach(watches.newest[0]))
         self._last = min(max(line.newest[0], watches.newest[0]), line.most)
+        self._last = min(self._last, line.forked - 1)
         self.figures = {
             "revisions": self._last,
             "unanswered_writes": len(line.unanswered),

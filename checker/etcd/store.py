@@ -133,8 +133,8 @@ class Store:
 def hashed(value: Value) -> Value:
     """A long value as its hash (FNV-1a). Reports hash what is read, but not all that is put.
 
-    >>> hashed(Value("a" * 19)).hash, hashed(Value("a" * 20))
-    (0, Value(value='', hash=1429655481))
+    >>> hashed(Value("short")).hash, hashed(Value("The quick brown fox jumps over the lazy dog"))
+    (0, Value(value='', hash=76545936))
     """
     data = value.value.encode()
     if len(data) < LONG:

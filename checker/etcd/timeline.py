@@ -52,6 +52,7 @@ class Timeline:
         self.grants: dict[int, list[int]] = defaultdict(list)  # by lease
         self.revokes: dict[int, list[int]] = defaultdict(list)
         self.newest: tuple[int, int | None] = (0, None)  # revision, and who says so
+        self.forked = NEVER  # the first revision that two writes got
         self.answers = 0
         self.findings: list[Finding] = []
         self._served: list[tuple[int, int]] = []  # reads at a revision: it, and their number
@@ -201,6 +202,7 @@ class Timeline:
             if revision == 1:
                 self._wrong(1, "a write did not raise the revision", number)
             elif (other := self.writer.setdefault(revision, number)) != number:
+                self.forked = min(self.forked, revision)
                 both = sorted((number, other), key=self.call.__getitem__, reverse=True)
                 self._wrong(revision, f"two writes got revision {revision}", *both)
         elif type(request) is Range:

@@ -32,6 +32,7 @@ from weaklink.harness.history import History
 from weaklink.harness.op import OK
 from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRONG, worst_across
 from weaklink.harness.own_module import own
+from weaklink.harness.readers.etcd import is_report, opened
 from weaklink.harness.readers.names import Names
 from weaklink.harness.readers.notes import notes
 from weaklink.harness.report.text import lines, summary
@@ -252,7 +253,6 @@ def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, j
     all. Raises UserError for what is neither: a history alone needs a model."""
     from weaklink.checker.models import MODELS
     from weaklink.harness.commands.again import check_run
-    from weaklink.harness.readers.etcd import is_report
 
     known = ", ".join([*MODELS, ZOOKEEPER, STALENESS, *workloads()])
     for name in names:
@@ -273,7 +273,6 @@ def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) 
     """Judge a report of etcd's robustness tests, and say so; the exit code."""
     from weaklink.checker.etcd.replay import judge, places
     from weaklink.checker.search.budget import default_budget
-    from weaklink.harness.readers.etcd import opened
 
     begun = time.perf_counter()
     try:
@@ -373,6 +372,8 @@ def _assumptions(result: Result) -> list[str]:
 def _path(file: str) -> Path:
     """The file or folder itself; else the run of that name, where there is one."""
     path = Path(file)
+    if is_report(path):
+        raise UserError(f"{file}: a report of etcd is judged by etcd's promises: leave out --model")
     if path.exists():
         return path
     try:

@@ -1,4 +1,4 @@
-"""Reports of etcd by chance: a plain correct store, its clients, and a judge that tries every order.
+"""Reports of etcd by chance: a correct store, its clients, and a judge that tries every order.
 
 Nothing here uses the checker's code. Reports are plain JSON values, as etcd's tests write them.
 """

@@ -21,7 +21,7 @@ from weaklink.harness.cli import main
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.readers.etcd import Place, Report, opened
 
-SAMPLE = Path(__file__).parent / "cases" / "etcd-report"
+SAMPLE = Path(__file__).parents[2] / "docs" / "examples" / "etcd-report"
 Output = pytest.CaptureFixture[str]
 
 
@@ -82,32 +82,43 @@ def split(watch: Json) -> None:
     watch["Responses"][1:2] = [whole | {"Events": [one]} for one in whole["Events"]]
 
 
+def keep_keys(ops: list[Json], watch: Json) -> None:
+    ops[9:] = [ops[9] | {"Output": {"Revision": 4}}]
+    watch["Responses"] = []
+
+
 def swap(watch: Json) -> None:
     watch["Responses"][:2] = watch["Responses"][1::-1]
 
 
 PLANTED: list[tuple[str, Callable[[list[Json], Json], object]]] = [
-    ("linearizable: a request was sent after another had been answered at revision 2: expected revision 2 or later, got revision 1",
+    ("linearizable: a request was sent after another had been answered at revision 2: "
+     "expected revision 2 or later, got revision 1",
      lambda ops, _: ops[0].update(Call=16, Return=17)),
     ("revision: two writes got revision 2",
      lambda ops, _: ops.append(ops[1] | {"Input": put("x", "9")})),
-    ('revision: no request can have made revision 3, which was seen to put "a" = "2" and put "b" = "2"',
+    ('revision: no request can have made revision 3, which was seen to put '
+     '"a" = "2" and put "b" = "2"',
      lambda ops, _: ops.pop(2)),
     ("revision: revision 5 was read while the store was at 4",
      lambda ops, _: ops[6]["Input"]["Range"].update(Revision=5)),
-    ('range: key "a" was read wrongly at revision 2: expected "1" (mod revision 2, version 1), got "2" (mod revision 3, version 2)',
+    ('range: key "a" was read wrongly at revision 2: '
+     'expected "1" (mod revision 2, version 1), got "2" (mod revision 3, version 2)',
      lambda ops, _: out(ops, 6)["Range"].update(KVs=out(ops, 5)["Range"]["KVs"][:1])),
     ("range: Count is wrong in an answer at revision 4: expected 3, got 2",
      lambda ops, _: out(ops, 5)["Range"].update(Count=2)),
-    ('range: key "b" was read wrongly at revision 4: expected no key, got "2" (mod revision 3, version 1)',
+    ('range: key "b" was read wrongly at revision 4: '
+     'expected no key, got "2" (mod revision 3, version 1)',
      lambda ops, _: ops[5]["Input"]["Range"].update(End="b")),
-    ("transaction: a transaction that was answered at revision 5 took the wrong branch: expected success, got failure",
+    ("transaction: a transaction that was answered at revision 5 took the wrong branch: "
+     "expected success, got failure",
      lambda ops, _: ops[10]["Input"]["Txn"]["Conditions"][0].update(ExpectedVersion=2)),
     ("lease: a key was put with lease 7, which had been revoked",
      lambda ops, _: ops[12].update(Input=put("b", "4", lease=7))),
     ("lease: a key was put with lease 7, which had not been granted", lambda ops, _: ops.pop(3)),
-    ('lease: a request that was answered at revision 4 did not change the store: expected delete "c", got no change',
-     lambda ops, watch: (ops[9].update(Output={"Revision": 4}), [ops.pop() for _ in range(3)], watch.update(Responses=[]))),
+    ('lease: a request that was answered at revision 4 did not change the store: '
+     'expected delete "c", got no change',
+     keep_keys),
     ("compaction: an older revision was served or compacted after compaction 3",
      lambda ops, _: ops[8].update(Output=out(ops, 6))),
     ("compaction: a request was refused before anybody had compacted revision 3",
@@ -115,7 +126,8 @@ PLANTED: list[tuple[str, Callable[[list[Json], Json], object]]] = [
     ("compaction: revision 3 was compacted twice", lambda ops, _: ops.append(ops[7])),
     ("durable: a write was persisted, but no revision can be its own",
      lambda ops, _: ops.append(ops[1] | {"Input": put("x", "9"), "Output": {"Persisted": True}})),
-    ('ordered: put "a" = "1" of revision 2 came after an event of revision 3', lambda _, w: swap(w)),
+    ('ordered: put "a" = "1" of revision 2 came after an event of revision 3',
+     lambda _, watch: swap(watch)),
     ('unique: put "a" = "1" of revision 2 came twice',
      lambda _, watch: watch["Responses"].append(watch["Responses"][0])),
     ('atomic: put "b" = "2" of revision 3 came in a later response than the rest of that revision',
@@ -126,13 +138,15 @@ PLANTED: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      lambda _, watch: watch["Responses"].pop(3)),
     ('reliable: an event of revision 2 never happened: expected put "a" = "1", got put "a" = "9"',
      lambda _, watch: event(watch, 0)["Value"].update(Value="9")),
-    ('resumable: the watch missed revision 2: expected put "a" = "1", got put "a" = "2" of revision 3',
+    ('resumable: the watch missed revision 2: '
+     'expected put "a" = "1", got put "a" = "2" of revision 3',
      lambda _, watch: watch["Responses"].pop(0)),
     ('bookmarkable: put "a" = "2" of revision 3 came after a progress notification for 3',
      lambda _, watch: watch["Responses"].insert(1, progress(3))),
     ("bookmarkable: a progress notification for revision 5 came after an event of 6",
      lambda _, watch: watch["Responses"].append(progress(5))),
-    ('prev-value: the value of "a" before revision 3 is wrong: expected "1" (mod revision 2, version 1), got "0" (mod revision 2, version 1)',
+    ('prev-value: the value of "a" before revision 3 is wrong: '
+     'expected "1" (mod revision 2, version 1), got "0" (mod revision 2, version 1)',
      lambda _, watch: event(watch, 1)["PrevValue"]["Value"].update(Value="0")),
     ('is-create: put "a" = "2" of revision 3 has the wrong IsCreate: expected false, got true',
      lambda _, watch: event(watch, 1).update(IsCreate=True)),
@@ -276,6 +290,11 @@ def test_sample_is_judged_with_the_places_that_show_it(capsys: Output) -> None:
         "  range",
         "  reliable",
     ]
+
+
+def test_report_takes_no_model(capsys: Output) -> None:
+    assert main(["check", str(SAMPLE), "--model", "kv"]) == 254
+    assert "leave out --model" in capsys.readouterr().err
 
 
 def test_json_names_member_key_and_line_of_an_indented_file(tmp_path: Path, capsys: Output) -> None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from tests.live.left import processes
 from tests.live.patient import observed
+from weaklink.harness.cli import main
 from weaklink.harness.clock import SECOND
 from weaklink.harness.error import WorldError
 from weaklink.harness.outcome import RunResult
@@ -80,6 +81,25 @@ def test_member_of_etcd_that_is_cut_off_serves_old_serializable_reads(
     assert came.results["linearizable"].verdict == "invalid"
     assert came.results["faults"].data["partition"]["dropped"] > 0
     assert came.results["convergence"].verdict == "valid"
+    assert not processes(token)
+
+
+@pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions by nft")
+@pytest.mark.parametrize(
+    ("read_mode", "verdict", "code"),
+    [pytest.param("strong", "valid", 0, marks=pytest.mark.ci), ("serializable", "invalid", 1)],
+)
+def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
+    read_mode: str, verdict: str, code: int, tmp_path: Path, token: str
+) -> None:
+    fields: Any = {"hosts": "namespaces", "system_options": {"read_mode": read_mode}}
+    fields |= {"expect": {"etcd": verdict}, "require": Require(during_faults=0), "concurrency": 12}
+    of = plan("etcd", Named("robustness", {}), CUT, KILL, time_limit=9 * SECOND, **fields)
+    came = observed(of, tmp_path)
+    judged = came.results["etcd"]
+    assert judged.verdict == verdict, judged.cause
+    assert judged.data["events"] > 0 and judged.data["unanswered_writes"] > 0
+    assert main(["check", f"{came.folder}/etcd-report"]) == code
     assert not processes(token)
 
 
