@@ -15,6 +15,7 @@ from weaklink.harness.readers.etcd import (
     Grant,
     KeyValue,
     Operation,
+    Place,
     Range,
     Report,
     Request,
@@ -48,7 +49,9 @@ HEADLINES = {
 
 class Finding(Struct, frozen=True):
     """A broken promise, first seen at `revision`. `operations` are the numbers of those that show
-    it, the accused first. `watch` is the number of a watch and that of its response, from 1."""
+    it, the accused first. `watch` is the number of a watch and that of its response, from 1.
+    `is_sure` says whether it holds whichever unanswered requests took effect; None where that
+    depends on whether these were in doubt before its revision."""
 
     promise: str
     revision: int
@@ -58,6 +61,7 @@ class Finding(Struct, frozen=True):
     key: str | None = None
     expected: str = ""
     got: str = ""
+    is_sure: bool | None = None
 
     @property
     def sentence(self) -> str:
@@ -68,7 +72,7 @@ class Finding(Struct, frozen=True):
 
 def told(report: Report, finding: Finding, times: int) -> dict[str, object]:
     """A finding as plain data, with the places in the report's files that show it."""
-    places = []
+    places: list[tuple[Place, str | int, str]] = []
     if finding.watch:
         number, response = finding.watch
         what = f"{_watch(report.watch(number)[0])}, response {response}"

@@ -12,13 +12,13 @@ from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import zip_longest
+from itertools import islice, zip_longest
 from typing import Any
 
 from weaklink.checker.etcd.finding import HEADLINES, Finding, change, held, quoted, told
 from weaklink.checker.etcd.store import Change, Effect, Store, agrees, hashed
 from weaklink.checker.etcd.timeline import NEVER, Timeline
-from weaklink.checker.etcd.watch import Told
+from weaklink.checker.etcd.watch import EVERYTHING, Told
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.error import UserError
 from weaklink.harness.gc_paused import gc_paused
@@ -34,11 +34,9 @@ from weaklink.harness.readers.etcd import (
     Request,
     Revoke,
     Txn,
-    Watched,
     of_history,
 )
 
-EVERYTHING = Watched(with_prefix=True)
 LOOK_EVERY = 256  # steps, at the budget
 
 
@@ -69,8 +67,8 @@ def judge(report: Report, budget: Budget) -> Result:
     except _Expired as limit:
         undecided = str(limit)
         if replay.has_gone_back:
-            undecided += f" while trying which unanswered requests made revision {replay.first_gap}"
-            undecided += " and later ones"
+            which = "a revision" if replay.doubt == NEVER else f"revision {replay.doubt}"
+            undecided += f" while trying which unanswered requests made {which}"
     first = sorted(replay.first.values(), key=lambda one: [*HEADLINES].index(one.promise))
     if not first:
         return Result(UNKNOWN if undecided else VALID, undecided, replay.figures)
@@ -101,12 +99,11 @@ class _Replay:
         self.times: Counter[str] = Counter()
         self.figures: dict[str, Any] = {}
         self.has_gone_back = False
-        self.first_gap = 0
         self._store = Store()
         self._makers: dict[int, int] = {}  # of gaps, by revision
         self._made: dict[int, int] = {}  # the other way round
         self._choices: list[tuple[int, Iterator[int]]] = []  # each gap, and who is left to try
-        self._doubt = NEVER  # the first gap whose changes depend on who filled it
+        self.doubt = NEVER  # the first gap whose changes depend on who filled it
 
     def run(self) -> str | None:
         """Find what is wrong. Returns why there is no verdict, if nothing is."""
@@ -142,6 +139,9 @@ class _Replay:
             if finding.revision < self.first.setdefault(finding.promise, finding).revision:
                 self.first[finding.promise] = finding
             self.times[finding.promise] += 1
+
+    def _is_sure(self, finding: Finding) -> bool:
+        return finding.revision < self.doubt if finding.is_sure is None else finding.is_sure
 
     def _begins_empty(self) -> bool:
         """False where the report cannot account for the first revision, and nobody saw it empty."""
@@ -180,10 +180,9 @@ class _Replay:
             writer = self._line.writer.get(revision)
             wrong = self._fill(revision) if writer is None else self._redo(writer, revision)
             if wrong:
-                finding, is_sure = wrong
-                if not is_sure:
-                    return finding
-                self._keep([finding])
+                if not self._is_sure(wrong):
+                    return wrong
+                self._keep([wrong])
                 self._store.rewind(revision - 1)
                 return None
             if writer is None and revision not in self._makers:
@@ -209,7 +208,7 @@ class _Replay:
     def _misinformed(self) -> Iterator[Finding]:
         """Keeps what is sure to be wrong with watches, and gives the rest."""
         for finding in self._told.compare(self._store.log):
-            if finding.revision < self._doubt:
+            if self._is_sure(finding):
                 self._keep([finding])
             else:
                 yield finding
@@ -239,19 +238,17 @@ class _Replay:
             self._tick()
             if wrong := self._redo(number, revision):
                 self._store.rewind(revision)
-                if not wrong[1]:
-                    return wrong[0]
-                self._keep([wrong[0]])
+                if not self._is_sure(wrong):
+                    return wrong
+                self._keep([wrong])
         return None
 
-    def _redo(self, number: int, revision: int) -> tuple[Finding, bool] | None:
-        """Do an operation that was answered at this revision. Returns how its answer is wrong, and
-        whether that is sure."""
+    def _redo(self, number: int, revision: int) -> Finding | None:
+        """Do an operation that was answered at this revision. Returns how its answer is wrong."""
         op, store = self._report.operation(number), self._store
         request, out = op.input.request, op.output
         if isinstance(request, Range):
             return self._compare("range", number, revision, store.read(request), out.range)
-        is_sure = store.revision < self._doubt
         lacks = self._lacks_lease(request, revision)
         done = store.apply(request)
         if out.persisted or out.partial_response:
@@ -259,13 +256,13 @@ class _Replay:
                 store.rewind(revision)
         elif isinstance(request, Txn):
             if wrong := self._compare_txn(number, revision, request, done, out.txn or Done()):
-                return wrong[0], wrong[1] or is_sure
+                return wrong
             if lacks:
                 lease, ended = lacks
                 what = f"a key was put with lease {lease}, which "
                 what += "had been revoked" if ended else "had not been granted"
                 is_sure = not any(other in self._line.unanswered for other in ended)
-                return Finding("lease", revision, what, (number, *ended)), is_sure
+                return Finding("lease", revision, what, (number, *ended), is_sure=is_sure)
         if store.revision == revision:
             return None
         key, value = store.log[-1][0].effect
@@ -273,11 +270,11 @@ class _Replay:
         what = f"a request that was answered at revision {revision} did not change the store"
         return Finding(
             promise, revision, what, (number,), None, key, change(key, value), "no change"
-        ), is_sure
+        )
 
     def _compare_txn(
         self, number: int, revision: int, txn: Txn, expected: Done, got: Done
-    ) -> tuple[Finding, bool] | None:
+    ) -> Finding | None:
         if expected == got:
             return None
         results = expected.results or (), got.results or ()
@@ -292,34 +289,35 @@ class _Replay:
             pairs = zip(*results, strict=True)
             wrong = (self._compare("transaction", number, revision, *pair) for pair in pairs)
             return next(filter(None, wrong), None)
-        return Finding("transaction", revision, what, (number,), None, key, *said), False
+        return Finding("transaction", revision, what, (number,), None, key, *said)
 
     def _compare(
         self, promise: str, number: int, revision: int, expected: Found, got: Found | None
-    ) -> tuple[Finding, bool] | None:
-        """How the answer to a range or step differs from the store's, and whether that is sure."""
+    ) -> Finding | None:
+        """How the answer to a range or step differs from the store's."""
         if expected == got:
             return None
-        got, is_sure = got or Found(), revision < self._doubt
+        got = got or Found()
         for has, saw in zip_longest(expected.kvs or (), got.kvs or ()):
             if has and saw and has.key != saw.key:
                 has, saw = (has, None) if has.key < saw.key else (None, saw)
             if not agrees(has, saw):
                 key = (has or saw).key
                 writer = self._line.writer.get(has.mod_revision) if has else None
+                is_sure = None
                 if writer is not None and saw and saw.mod_revision <= has.mod_revision:
                     # Only its version depends on what happened before that write.
-                    is_sure |= not agrees(has, KeyValue(key, saw.value, saw.mod_revision))
+                    is_sure = not agrees(has, KeyValue(key, saw.value, saw.mod_revision)) or None
                 shown = (number,) if writer in (None, number) else (number, writer)
                 what = f"key {quoted(key)} was read wrongly at revision {revision}"
                 return Finding(
-                    promise, revision, what, shown, None, key, held(has), held(saw)
-                ), is_sure
+                    promise, revision, what, shown, None, key, held(has), held(saw), is_sure
+                )
         for name in ("count", "deleted"):
             said = [str(getattr(found, name)) for found in (expected, got)]
             if said[0] != said[1]:
                 what = f"{name.title()} is wrong in an answer at revision {revision}"
-                return Finding(promise, revision, what, (number,), None, None, *said), is_sure
+                return Finding(promise, revision, what, (number,), None, None, *said)
         return None
 
     def _lacks_lease(self, request: Request, revision: int) -> tuple[int, list[int]] | None:
@@ -395,16 +393,17 @@ class _Replay:
     def _request(self, number: int) -> Request:
         return self._line.unanswered.get(number) or self._report.operation(number).input.request
 
-    def _fill(self, revision: int) -> tuple[Finding, bool] | None:
-        """Make a revision that is a gap. Returns that nothing can, and whether that is sure."""
-        self.first_gap = self.first_gap or revision
+    def _fill(self, revision: int) -> Finding | None:
+        """Make a revision that is a gap. Returns a finding where nothing can."""
         if revision not in self._makers:
             candidates = self._candidates(revision)
             if not self._choose(revision, candidates):
                 return self._unfilled(revision)
             self._choices.append((revision, candidates))
-        if revision in self._unseen:
-            self._doubt = min(self._doubt, revision)
+        if revision in self._unseen and revision < self.doubt:
+            fitting = (n for n in self._candidates(revision) if self._fits(revision, n))
+            if len([*islice(fitting, 2)]) > 1:
+                self.doubt = revision
         self._store.apply(self._request(self._makers[revision]))
         return None
 
@@ -483,12 +482,11 @@ class _Replay:
             )
         )
 
-    def _unfilled(self, revision: int) -> tuple[Finding, bool] | None:
-        """That no request can have made a revision, and whether that is sure. Where one did a part
-        of what watches saw, it is the watch that is wrong: then that one is done, and None
-        returned."""
+    def _unfilled(self, revision: int) -> Finding | None:
+        """That no request can have made a revision. Where one did a part of what watches saw, the
+        watch is wrong instead: then that request is done, and None is returned."""
         candidates, seen = list(self._candidates(revision)), self._seen(revision)
-        is_sure = revision <= self._doubt and not any(self._fits(revision, n) for n in candidates)
+        is_sure = revision <= self.doubt and not any(self._fits(revision, n) for n in candidates)
         if is_sure and revision not in self._unseen:
             for number in candidates:
                 if seen & {one.effect for one in self._changes(number)}:
@@ -505,7 +503,7 @@ class _Replay:
                 later = [(0, line.newest[1])]
             shown, watch = ([min(later)[1]], None) if later else ([], self._told.newest[1])
         key = min((key for key, _ in seen), default=None)
-        return Finding("revision", revision, what, tuple(shown[:1]), watch, key), is_sure
+        return Finding("revision", revision, what, tuple(shown[:1]), watch, key, is_sure=is_sure)
 
 
 def _effects(request: Txn | Revoke) -> set[tuple[Effect, int]]:

@@ -37,7 +37,7 @@ class Change(Struct, frozen=True, gc=False):
     @property
     def effect(self) -> Effect:
         """The key, and the value that it got."""
-        return self.key, self.new and self.new.value
+        return self.key, self.new.value if self.new else None
 
 
 Effect = tuple[str, Value | None]

@@ -20,6 +20,7 @@ Log = Sequence[tuple[Change, ...]]
 Sight = tuple[Watched, frozenset[Effect]]  # all that a watch of these keys saw of a revision
 _Wrong = tuple[str, str, str | None, str, str]  # promise, what, key, expected, got
 
+EVERYTHING = Watched(with_prefix=True)
 _REVISION = attrgetter("revision")
 
 
@@ -115,7 +116,7 @@ class Told:
                 if 0 < due < revision and (missed := _next_change(asked, log, due, revision)):
                     got = f"{change(*_effect(next(events)))} of revision {revision}"
                     promise = "resumable" if due == asked.revision else "reliable"
-                    return _missed(promise, *missed, got, (number, nth))
+                    return _missed(promise, asked, *missed, got, (number, nth))
                 if revision >= len(log):
                     return None
                 if wrong := self._differs(asked, revision, events, log[revision]):
@@ -124,7 +125,7 @@ class Told:
             if response.is_progress_notify:
                 if due and (missed := _next_change(asked, log, due, response.revision + 1)):
                     got = f"a progress notification for revision {response.revision}"
-                    return _missed("reliable", *missed, got, (number, nth))
+                    return _missed("reliable", asked, *missed, got, (number, nth))
                 due = max(due, response.revision + 1)
         return None
 
@@ -163,9 +164,12 @@ def _next_change(asked: Watched, log: Log, first: int, end: int) -> tuple[int, C
     return next(((at, one) for at, one in changes if asked.covers(one.key)), None)
 
 
-def _missed(promise: str, revision: int, one: Change, got: str, watch: tuple[int, int]) -> Finding:
+def _missed(
+    promise: str, asked: Watched, revision: int, one: Change, got: str, watch: tuple[int, int]
+) -> Finding:
     what = f"the watch missed revision {revision}"
-    return Finding(promise, revision, what, (), watch, one.key, change(*one.effect), got)
+    is_sure = (asked.with_prefix and not asked.key) or None  # every revision changes some key
+    return Finding(promise, revision, what, (), watch, one.key, change(*one.effect), got, is_sure)
 
 
 def _effect(event: Event) -> Effect:

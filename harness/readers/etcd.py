@@ -15,7 +15,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Annotated, Any, Literal, Protocol, TypeVar
+from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 
 import msgspec
 from msgspec import Meta, Raw, Struct, field
@@ -30,7 +30,9 @@ FOLDER = "etcd-report"  # in the folder of a run
 WORKLOAD = "robustness"  # whose runs have one
 FOLLOW = "follow"  # the f of a watch in our histories
 OPERATIONS, WATCHES = "operations.json", "watch.json"
-PUT, DELETE, RANGE = "put-operation", "delete-operation", "range-operation"
+PUT: Final = "put-operation"
+DELETE: Final = "delete-operation"
+RANGE: Final = "range-operation"
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE = "mvcc: required revision is a future revision"
 LARGEST = 1 << 30  # bytes of one object: a watch has all its responses in one
@@ -335,7 +337,8 @@ class _Files:
             self._firsts.append(len(self._begins))
             if not path.is_file():  # a pipe would make us wait
                 raise UserError(f"{path}: not a file")
-            begins, size, last = [], 0, b"\n"
+            begins: list[int] = []
+            size, last = 0, b"\n"
             for block in self._blocks(file):
                 if not begins and block.strip():  # whatever comes first is meant to be an object
                     begins.append(size + len(block) - len(block.lstrip()))

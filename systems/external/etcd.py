@@ -340,10 +340,8 @@ class EtcdClient:
         create = {"key": _code(asked.key), "start_revision": asked.revision}
         create |= {"prev_kv": asked.with_prev_kv}
         if asked.with_prefix:
-            create["range_end"] = (
-                _code(asked.key[:-1] + chr(ord(asked.key[-1]) + 1)) if asked.key else _code("\0")
-            )
-            create["key"] = _code(asked.key or "\0")
+            end = asked.key and asked.key[:-1] + chr(ord(asked.key[-1]) + 1)
+            create |= {"key": _code(asked.key or "\0"), "range_end": _code(end or "\0")}
         body = json.encode({"create_request": create})
         if asked.with_progress_notify:
             body += json.encode({"progress_request": {}})

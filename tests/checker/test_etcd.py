@@ -214,6 +214,15 @@ def test_one_unanswered_delete_does_not_fill_two_gaps() -> None:
     assert "no request can have made revision 5" in str(judged(ops, store.watch()).cause)
 
 
+def test_watch_of_all_keys_must_not_skip_a_revision_whoever_made_it() -> None:
+    ops, store = in_turn(*(put(key, "1") for key in "bcdefghijklm"), put("a", "1"))
+    for op in ops[1:-1]:
+        op["Output"] = dice.LOST
+    watch = store.watch()
+    del watch["Responses"][:-1]
+    assert str(judged(ops, watch).cause).startswith("resumable: the watch missed revision 2")
+
+
 def test_store_that_was_not_empty_is_not_accused() -> None:
     ops, _ = in_turn(*(put("a", str(i)) for i in range(30)), read("a"), delete("a"), read("a"))
     ops[-4]["Output"] = dice.LOST
