@@ -289,7 +289,7 @@ class _Replay:
             pairs = zip(*results, strict=True)
             wrong = (self._compare("transaction", number, revision, *pair) for pair in pairs)
             return next(filter(None, wrong), None)
-        return Finding("transaction", revision, what, (number,), None, key, *said)
+        return Finding("transaction", revision, what, (number,), None, key, said[0], said[1])
 
     def _compare(
         self, promise: str, number: int, revision: int, expected: Found, got: Found | None
@@ -317,7 +317,7 @@ class _Replay:
             said = [str(getattr(found, name)) for found in (expected, got)]
             if said[0] != said[1]:
                 what = f"{name.title()} is wrong in an answer at revision {revision}"
-                return Finding(promise, revision, what, (number,), None, None, *said)
+                return Finding(promise, revision, what, (number,), None, None, said[0], said[1])
         return None
 
     def _lacks_lease(self, request: Request, revision: int) -> tuple[int, list[int]] | None:
