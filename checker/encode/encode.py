@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
@@ -98,6 +98,14 @@ def one_by_one(history: History, model: Any, split: str | None, early: int = 0) 
         turns = set[int]() if early else in_turn(_events(history, split))
         tasks = tuple([key.tasks(_Times(times, turns, early)) for key in present])
     return Encoded(tuple([key.key for key in present]), tasks, len(history.invoked), oks)
+
+
+def unanswered(history: History, model: Any, ats: Iterable[int]) -> dict[int, Head]:
+    """What the operations invoked at these places would be to a model if they had no answers.
+    Those that would mean nothing to it are left out."""
+    heads = _Heads(model, is_joined=getattr(model, "keyed", False))
+    asked = ((at, heads.head(at, history.ops[at], LOST, None)) for at in ats)
+    return {at: head for at, head in asked if head and not unfit(model, [head])}
 
 
 def _events(history: History, split: str | None) -> Iterator[Event]:

@@ -311,10 +311,10 @@ def _cycle_edges(violation: Violation) -> tuple[Edge, ...]:
     back = real_time(high.at, low.at)
     if len(violation.tasks) == 3:
         change = violation.tasks[2]
-        older = Edge(low.at, change.at, "rw", "saw it without this")
-        return back, older, Edge(change.at, high.at, "wr", "saw it with this")
+        older = Edge(low.at, change.at, "unseen")
+        return back, older, Edge(change.at, high.at, "seen")
     if low.f == "read":
-        return back, Edge(low.at, high.at, "rw", "saw it without this")
+        return back, Edge(low.at, high.at, "unseen")
     if high.f == "read":
-        return back, Edge(low.at, high.at, "wr", "saw it with this")
-    return back, Edge(low.at, high.at, "ww", "comes before it")
+        return back, Edge(low.at, high.at, "seen")
+    return back, Edge(low.at, high.at, "order")

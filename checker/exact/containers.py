@@ -347,8 +347,8 @@ def _pair(box: Box, tasks: Sequence[Task], value: int, end: int) -> Pair:
 # Explanations of queues, stacks and priority queues: which operations contradict one another, and
 # how.
 #
-# Every edge is forced: rt by real time, wr by the value that was taken, ww where one value leaves
-# before another, rw where a take comes before what would have been in its way was put in.
+# Every edge is forced: rt by real time, taken by the value that was taken, order where one value
+# leaves before another, unseen where a take comes before the put of what would be in its way.
 
 DONE = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted"}
 
@@ -447,9 +447,9 @@ def _forced(violation: Violation) -> list[Edge]:
     for pair in others:
         label = "had to be gone before" if pair.put.f != "push" else "lay on top of it"
         if pair.take is not None:
-            edges.append(Edge(pair.take.at, first.at, "ww", label))
+            edges.append(Edge(pair.take.at, first.at, "order", label))
         else:
-            edges.append(Edge(first.at, pair.put.at, "rw", "it was not there yet"))
+            edges.append(Edge(first.at, pair.put.at, "unseen", "did not find it"))
     return edges
 
 
@@ -471,4 +471,4 @@ def _is_plain(
 
 def _taken(pair: Pair) -> Edge:
     assert pair.take is not None
-    return Edge(pair.put.at, pair.take.at, "wr", wording.value(pair.put.value))
+    return Edge(pair.put.at, pair.take.at, "taken", wording.value(pair.put.value))

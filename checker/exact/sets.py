@@ -493,9 +493,9 @@ def _edges(violation: Violation, tasks: tuple[Task, ...]) -> list[Edge]:
         for task in tasks:
             is_there = _is_there(task, add)
             if is_there:
-                edges.append(Edge(add.at, task.at, "wr", what))
+                edges.append(Edge(add.at, task.at, "seen", what))
             elif is_there is False and violation.whole:
-                edges.append(Edge(task.at, add.at, "rw", f"saw it without {what}"))
+                edges.append(Edge(task.at, add.at, "unseen", f"did not find {what}"))
     return edges
 
 

@@ -72,7 +72,8 @@ class Explanation(Struct, frozen=True):
     states they may begin in (none: the initial one). `more` tasks belong to it besides the core.
     `failed` is an operation (by `at`) that failed, though somebody saw what it asked for.
     `blamed` is the task that the sentence accuses, where that is not the one that returned last;
-    `newer` the one that shows what it should have seen.
+    `newer` the one that shows what it should have seen. `needed` are the operations (by `at`) whose
+    answers it rests on, where that is known already (checker/explain/answers.py).
     """
 
     core: tuple[Task, ...]
@@ -85,6 +86,7 @@ class Explanation(Struct, frozen=True):
     failed: int | None = None
     blamed: Task | None = None
     newer: Task | None = None
+    needed: frozenset[int] = frozenset()
 
 
 def explanation_of(

@@ -12,6 +12,7 @@ from weaklink.checker.encode.tasks import FOREVER, Task, columns, forget, until
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
 from weaklink.checker.explain import illegal_step, verify_core, wording
+from weaklink.checker.explain.answers import MOST_NAMED, Answers, hidden_answers, naming
 from weaklink.checker.explain.attempts import how_far
 from weaklink.checker.explain.contradiction import say, tell
 from weaklink.checker.explain.core import (
@@ -25,6 +26,7 @@ from weaklink.checker.explain.core import (
 from weaklink.checker.explain.headline import headline, increments, with_older_read
 from weaklink.checker.explain.minimize import shrink
 from weaklink.checker.model import OBSERVER, UNKNOWN, fitting, same, tag, unseen
+from weaklink.checker.models.lock import FencedLock, fence
 from weaklink.checker.models.register import is_pair
 from weaklink.checker.search.decide import KeyVerdict, now
 from weaklink.checker.search.depth_first import states_since
@@ -47,7 +49,7 @@ def explain(
     budget: Budget,
 ) -> Anomaly:
     """The anomaly of an invalid key."""
-    model = fitting(model, [task.f for task in tasks])
+    given, model = model, fitting(model, [task.f for task in tasks])
     fit = registry.find(model, tasks)
     values = None if fit else prepare(model, tasks)
     if fit is None and values is None:
@@ -56,14 +58,10 @@ def explain(
     violation = fit.judge.violation(model, tasks, verdict.end) if fit is not None else None
     contradiction = unique_values.violation(values, verdict.end) if values is not None else None
     verified: bool | None
-    notes: tuple[str, ...] = ()
+    answers = Answers(history, given, tasks, last, budget)
     if fit is not None and violation is not None:
         story = fit.judge.tell(history, violation, last)
-        verified = _is_alone(fit.judge, model, story, tasks, verdict.end)
-        if not verified:
-            count = _updates_beside(fit.judge, model, story, tasks, verdict.end)
-            verified = count > 0
-            notes = (f"judged beside all {count:,} operations that may have changed it",) * verified
+        verified = _is_alone(fit.judge, model, story, tasks, verdict.end) or None
     elif values is not None and contradiction is not None:
         story = tell(history, values, contradiction, last)
         story = replace(
@@ -71,7 +69,8 @@ def explain(
         )
         verified = _is_unique(model, story)
     else:
-        story, verified = tell_searched(history, model, until(tasks, verdict.end), last, budget)
+        prefix = until(tasks, verdict.end)
+        story, verified = tell_searched(history, model, prefix, last, answers, budget)
     starts = tuple(illegal_step.shown(model, state) for state in story.starts)
     tried = how_far(history, model, tasks, verdict.end, story, budget)
     tasks = list(tasks)
@@ -81,9 +80,18 @@ def explain(
     if counted and (wrong.f == "read" or (wrong.result or 0) > counted[1]):
         story = replace(story, sentence=story.sentence + _could_be(*counted))
     anomaly = anomaly_of(history, key, tasks, last, story, faults, verified)
+    anomaly = naming(history, anomaly, story.needed or answers.needed(_told(story)), given)
+    notes = (*hidden_answers(history, model, tasks, anomaly), *anomaly.notes)
     said = headline(history, model, tasks, story, wrong)
     name = "saw the older value" if story.newer else ""
     return replace(anomaly, starts=starts, attempts=tried, notes=notes, headline=said, name=name)
+
+
+def _told(story: Explanation) -> set[int]:
+    """The operations (by `at`) whose answers a story tells."""
+    free = {task.at for task in story.judged if not task.must}
+    told = {task.at for task in story.core if task.at not in free}
+    return told if story.failed is None else {*told, story.failed}
 
 
 def _could_be(least: int, most: int) -> str:
@@ -141,19 +149,6 @@ def _is_alone(judge: Any, model: Any, story: Explanation, tasks: Sequence[Task],
     return is_same and verify_core.has_no_order(model, until(core_tasks, end)) is not False
 
 
-def _updates_beside(
-    judge: Any, model: Any, story: Explanation, tasks: Sequence[Task], end: int
-) -> int:
-    """The number of operations that may have changed the object, if the core is wrong in the same
-    way beside them (only what observes has been left out then); else 0."""
-    core = {task.at for task in story.core}
-    observes = observing(model, tasks)
-    updates = [task for task in tasks if not observes(task)]
-    relevant = [task for task in tasks if task.at in core or not observes(task)]
-    again = judge.violation(model, relevant, end)
-    return len(updates) if again is not None and again.kind == story.kind else 0
-
-
 def anomaly_of(
     history: History,
     key: Any,
@@ -174,6 +169,8 @@ def anomaly_of(
     hidden = {at for fold in folds for at in fold.ops}
     index = history.index
     optional = {task.at for task in story.judged if not task.must}
+    if not story.starts:  # of an operation without an answer there is nothing to say
+        optional &= {task.at for task in tasks if task.must}
     answered = ops[partner[wrong.at]].time
     return Anomaly(
         sentence=story.sentence
@@ -205,26 +202,36 @@ FEW = 300  # tasks of a history of which all states are known
 SEARCHED = "no order"
 WRITES = ("write", "cas", "put")
 MOST_SOURCES = 500  # operations that are asked whether the last one saw what they did
-MOST_CORE = 20  # of operations drawn; a count that does not add up may need hundreds
 
 
 def tell_searched(
-    history: History, model: Any, prefix: Sequence[Task], last: Task, budget: Budget
+    history: History,
+    model: Any,
+    prefix: Sequence[Task],
+    last: Task,
+    answers: Answers,
+    budget: Budget,
 ) -> tuple[Explanation, bool | None]:
     """The story of a violation that a search found: what the states could have been."""
     small = shrink(model, prefix, last, budget)
-    twin = _twin(prefix, last)
-    source = twin or _source(model, prefix, small, last)
-    if source is not None and source.at not in {task.at for task in small.tasks}:
-        small = replace(small, tasks=sorted([*small.tasks, source], key=lambda task: task.at))
-    sure = [task for task in small.tasks if task.must and task.at not in small.optional]
-    core = small.tasks
-    if len(core) > MOST_CORE:
-        core = _near(core, {task.at for task in sure}, last)
     if len(prefix) <= FEW:
         states = possible(model, prefix, last, budget)
     else:
-        states = possible_in(model, small, last, budget)
+        states = possible_in(model, _with_open(model, prefix, small), last, budget)
+    twin = _twin(model, prefix, last)
+    source = twin or _source(model, prefix, small, last)
+    told = [last] if source is None else [last, source]
+    edges = _source_edges(model, small, None if twin else source, last)
+    likely = {task.at for task in small.tasks if task.must}
+    needed = answers.needed({task.at for task in told}, likely)
+    if len(needed) <= MOST_NAMED:
+        small = _core_of(model, prefix, needed, () if twin else small.tasks)
+    elif source is not None and source.at not in {task.at for task in small.tasks}:
+        small = replace(small, tasks=sorted([*small.tasks, source], key=lambda task: task.at))
+    sure = [task for task in small.tasks if task.must and task.at not in small.optional]
+    core = small.tasks
+    if len(core) > MOST_NAMED:
+        core = _near(core, {task.at for task in sure}, last)
     if any(model.step(state, last.f, last.value, last.result) is not None for state in states):
         states = []  # it could have been done, but not together with all the others
     sentence = say(history, last).whole + _after(history, last, sure)
@@ -232,24 +239,27 @@ def tell_searched(
     if itself:
         sentence += itself
     elif twin is not None:
-        number = wording.value(last.result)
-        sentence = (
-            f"{say(history, last).whole}, and {say(history, twin).whole}: both came to {number}"
-        )
+        sentence = f"{say(history, last).whole}, and {say(history, twin).whole}: {_twice(last)}"
     elif source is None:
-        sentence += _only(model, states, len(small.tasks))
+        sentence += _only(model, states)
     else:
         phrase = say(history, source)
         sentence += f", which needs {phrase}, and that cannot have come before it"
     starts = tuple(small.starts) if small.is_cut else ()
-    edges = tuple(
-        replace(edge, label="") for edge in real_time_edges([t for t in core if t in sure])
-    )
-    edges += () if starts else _unique_wr(model, core)  # else the value may have been there
-    edges += _source_edges(model, small, None if twin else source, last)
+    in_time = real_time_edges([task for task in core if task in sure])
+    edges = (*(replace(e, label="") for e in in_time), *_unique_wr(model, prefix, core), *edges)
     judged, more = tuple(_standalone(small)), len(small.tasks) - len(core)
     story = Explanation(tuple(core), edges, sentence, SEARCHED, judged, starts, more)
-    return story, contradicts(model, small)
+    return replace(story, needed=frozenset(needed)), contradicts(model, small)
+
+
+def _core_of(model: Any, prefix: Sequence[Task], needed: set[int], near: Sequence[Task]) -> Core:
+    """The core of the tasks whose answers are `needed` (by `at`). As far as there is room it also
+    has the updates `near` them, which may have happened or not."""
+    observes = observing(model, prefix)
+    others = [forget(task) for task in near if task.at not in needed and not observes(task)]
+    tasks = [t for t in prefix if t.at in needed] + others[::-1][: MOST_NAMED - len(needed)]
+    return Core(sorted(tasks, key=lambda task: task.call), [model.initial()])
 
 
 def _source(model: Any, prefix: Sequence[Task], small: Core, last: Task) -> Task | None:
@@ -266,8 +276,12 @@ def _source(model: Any, prefix: Sequence[Task], small: Core, last: Task) -> Task
     return None
 
 
-def _twin(prefix: Sequence[Task], last: Task) -> Task | None:
-    """Another increment that came to the same number, where all only add: None where none did."""
+def _twin(model: Any, prefix: Sequence[Task], last: Task) -> Task | None:
+    """Another acquire that got the same token, or another increment that came to the same number
+    where all only add. None where there is none."""
+    if isinstance(model, FencedLock) and last.f == "acquire" and (token := fence(last.result)):
+        others = (t for t in prefix if t.must and t.at != last.at and t.f == "acquire")
+        return next((task for task in others if fence(task.result) == token), None)
     added = [task for task in prefix if task.f == "increment"]
     if last.f != "increment" or last.result in (None, UNKNOWN):
         return None
@@ -275,6 +289,12 @@ def _twin(prefix: Sequence[Task], last: Task) -> Task | None:
         return None
     twins = (t for t in added if t.must and t.at != last.at and same(t.result, last.result))
     return next(twins, None)
+
+
+def _twice(last: Task) -> str:
+    if last.f == "acquire":
+        return f"the token {fence(last.result)} was given out twice"
+    return f"both came to {wording.value(last.result)}"
 
 
 def _self_contradiction(task: Task) -> str:
@@ -322,7 +342,7 @@ def _near(core: Sequence[Task], sure: set[int], last: Task) -> list[Task]:
     """Choose the tasks to draw, the last one among them: first those whose answers count, and of
     these the ones called last, nearest to where nothing fits any more."""
     others = sorted((t for t in core if t.at != last.at), key=lambda t: (t.at in sure, t.at))
-    return sorted([last, *others[1 - MOST_CORE :]], key=lambda task: task.at)
+    return sorted([last, *others[1 - MOST_NAMED :]], key=lambda task: task.at)
 
 
 def _standalone(core: Core) -> list[Task]:
@@ -346,26 +366,25 @@ def _after(history: History, last: Task, sure: Sequence[Task]) -> str:
     return f", {wording.gap(late.returned, early.returned)} {wording.had(early)}"
 
 
-def _only(model: Any, states: Sequence[Any], count: int) -> str:
+def _only(model: Any, states: Sequence[Any]) -> str:
     """What the object could have been instead."""
     if not states or len(states) > 6:
-        several = f"{count} operations that bear on it" if count > 1 else "operations"
-        return f", which no order of the {several} allows"
+        return ", which no order of the operations allows"
     shown = [illegal_step.shown(model, state) for state in states]
     listed = shown[0] if len(shown) == 1 else ", ".join(shown[:-1]) + f" or {shown[-1]}"
     return f", when the {illegal_step.noun(model)} could only have been {listed}"
 
 
-def _unique_wr(model: Any, core: Sequence[Task]) -> tuple[Edge, ...]:
-    """Reads from the only operation of the core that wrote their value, unless that was there from
-    the start."""
+def _unique_wr(model: Any, prefix: Sequence[Task], core: Sequence[Task]) -> tuple[Edge, ...]:
+    """The reads of the core from the only operation that wrote their value, unless that was there
+    from the start."""
     edges = []
     for task in core:
         if task.f not in ("read", "get") or task.result is UNKNOWN:
             continue
-        writers = [t for t in core if t.f in WRITES and same(t.written, task.result)]
+        writers = [t for t in prefix if t.f in WRITES and same(t.written, task.result)]
         at_start = model.step(model.initial(), task.f, task.value, task.result) is not None
-        if len(writers) == 1 and not at_start:
+        if len(writers) == 1 and not at_start and writers[0].at in {t.at for t in core}:
             edges.append(Edge(writers[0].at, task.at, "wr", wording.value(task.result)))
     return tuple(edges)
 
@@ -417,10 +436,21 @@ def possible(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> l
     return reachable
 
 
+def _with_open(model: Any, prefix: Sequence[Task], core: Core) -> Core:
+    """The core with every update that had not returned where it begins. Some make no difference to
+    the contradiction, but lead to states of their own."""
+    ats, observes = {task.at for task in core.tasks}, observing(model, prefix)
+    more = [t for t in prefix if t.ret > core.moment and t.at not in ats and not observes(t)]
+    tasks = sorted([*core.tasks, *more], key=lambda task: task.call)
+    return replace(core, tasks=tasks, optional=core.optional | {task.at for task in more})
+
+
 def possible_in(model: Any, core: Core, last: Task, budget: Budget) -> list[Any]:
     """The states in which `last` could have found the object, by the tasks of a core alone, from
     whichever of its states it begins. A core knows less than the whole history: what it rules out
     is ruled out, but not the other way round."""
+    if len(core.tasks) > verify_core.MOST_TASKS:
+        return []
     states = _reached(model, core)
     if len(states) > MOST:
         states = _passed(model, core, last)

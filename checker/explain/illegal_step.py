@@ -17,6 +17,7 @@ LISTS = ("append-list", "fifo-queue", "stack", "priority-queue")
 _NOUNS = {  # what a model's state is called, where it is not a value
     "append-list": "list",
     "set": "set",
+    "counter": "counter",
     "fifo-queue": "queue",
     "stack": "stack",
     "priority-queue": "queue",

@@ -122,8 +122,8 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
             "is lost"
         )
         forces = (
-            edge(a, b, "ww", f"{at}, then {after}"),
-            edge(b, a, "rw", f"made {value} of {value - 1}"),
+            edge(a, b, "order", f"{at}, then {after}"),
+            edge(b, a, "unseen", f"made {value} of {value - 1}"),
         )
         yield Violation(LOST, b, (a,), forces, text)
 
@@ -160,8 +160,10 @@ def _unfit(call: Call, before: Call) -> Violation:
     )
     is_read = call.invoke.f == "read"
     forces = (
-        edge(before, call, "ww", f"{there}, then {at}"),
-        edge(call, before, "rw" if is_read else "ww", f"{_value(call)}, not {_value(before)}"),
+        edge(before, call, "order", f"{there}, then {at}"),
+        edge(
+            call, before, "unseen" if is_read else "order", f"{_value(call)}, not {_value(before)}"
+        ),
     )
     is_lost = is_read and _value(call) < _value(before)
     return Violation(LOST if is_lost else BACK, call, (before,), forces, text)
@@ -189,7 +191,12 @@ def _times(seen: Sequence[Call]) -> Iterator[Violation]:
         )
         forces = (
             edge(top, call, "rt", ""),
-            edge(call, top, "rw" if is_read else "ww", f"{_value(call)} is below {_value(top)}"),
+            edge(
+                call,
+                top,
+                "unseen" if is_read else "order",
+                f"{_value(call)} is below {_value(top)}",
+            ),
         )
         yield Violation(LOST if is_read else BACK, call, (top,), forces, text)
 
@@ -239,7 +246,7 @@ def _nobody(value: int, first: Call, increments: Sequence[Call]) -> Violation:
         f"increment that was answered made {value}, nor can one of unknown outcome have made it"
     )
     forces: list[Edge] = [
-        edge(call, first, "ww", f"{_value(call)}, then {_value(first)}") for call in last
+        edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last
     ]
     return Violation(TWICE, first, tuple(last), tuple(forces), text)
 

@@ -672,7 +672,7 @@ def _overtaken(speech: Speech, old: Section, late: Call, new: Section, before: C
     if before is not new.acquire:
         forces.append(edge(new.acquire, before, "rt", f"token {b}"))
     forces.append(
-        edge(before, late, "ww" if before is not new.acquire else "zxid", f"{after}, then {at}")
+        edge(before, late, "order" if before is not new.acquire else "zxid", f"{after}, then {at}")
     )
     forces.append(edge(late, new.acquire, "token", f"{a} is below {b}"))
     return Violation(speech.stale, late, (old.acquire, new.acquire, before), tuple(forces), text)

@@ -161,8 +161,8 @@ def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
                 f"zxid {zxid(_position(other))} and at zxid {zxid(_position(take))}"
             )
             forces = (
-                edge(other, take, "ww", f"took {what}"),
-                edge(take, other, "ww", f"took {what}"),
+                edge(other, take, "order", f"took {what}"),
+                edge(take, other, "order", f"took {what}"),
             )
             yield Violation(TWICE, take, (other,), forces, text)
             break
@@ -190,7 +190,7 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
             continue
         text = f"{who(take)} took {_value(take)} as item {_item(take)} of queue {take.invoke.key}, "
         core = () if put is None else (put,)
-        forces = tuple(edge(one, take, "wr", str(_value(take))) for one in core)
+        forces = tuple(edge(one, take, "taken", str(_value(take))) for one in core)
         yield Violation(NOWHERE, take, core, forces, text + why)
 
 
@@ -207,8 +207,8 @@ def _order(calls: Sequence[Call]) -> Iterator[Violation]:
             text = f"{who(call)} {_action(call)} at zxid {after}, though {who(top)} had "
             text += f"{_verb(top)} the higher {_item(top)} at zxid {before}"
             forces = (
-                edge(top, call, "ww", f"{before}, then {after}"),
-                edge(call, top, "ww", f"{_item(call)} is below {_item(top)}"),
+                edge(top, call, "order", f"{before}, then {after}"),
+                edge(call, top, "order", f"{_item(call)} is below {_item(top)}"),
             )
             yield Violation(ORDER, call, (top,), forces, text)
         else:
@@ -229,7 +229,10 @@ def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
                 f"{who(call)} {_action(call)} at zxid {at}, though {who(first)} had {_verb(first)} "
                 f"item {_item(first)} at zxid {there} before it asked"
             )
-            forces = (edge(first, call, "rt", ""), edge(call, first, "ww", f"{at}, then {there}"))
+            forces = (
+                edge(first, call, "rt", ""),
+                edge(call, first, "order", f"{at}, then {there}"),
+            )
             yield Violation(ORDER, call, (first,), forces, text)
         if first is None or ends(call) < ends(first):
             first = call
@@ -273,9 +276,9 @@ def _there(put: Call, take: Call | None, empties: Sequence[Call]) -> Iterator[Vi
                 "took it"
             )
             forces = (
-                edge(put, gone, "ww", f"{since}, then {at}"),
-                edge(gone, take, "ww", f"{at}, then {until}"),
-                edge(take, gone, "rw", "must be gone first"),
+                edge(put, gone, "order", f"{since}, then {at}"),
+                edge(gone, take, "order", f"{at}, then {until}"),
+                edge(take, gone, "unseen", "must be gone first"),
             )
             yield Violation(LOST, gone, (put, take), forces, text)
             return
@@ -315,6 +318,6 @@ def _passed(put: Call, gone: Call) -> Violation:
         kind, label = "rt", "then it was empty"
     else:
         did = f"{who(gone)} took the higher item {_item(gone)}"
-        kind, label = "ww", f"{_item(put)}, then {_item(gone)}"
+        kind, label = "order", f"{_item(put)}, then {_item(gone)}"
     text = f"{at}, but {did}, and nobody had asked to take {_item(put)} by then"
     return Violation(LOST, gone, (put,), (edge(put, gone, kind, label),), text)

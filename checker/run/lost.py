@@ -130,7 +130,7 @@ def _drawn_twice(history: History, keys: Sequence[Key]) -> tuple[Anomaly, ...]:
     read, element, key = min(reads, key=lambda one: one[0].invoke.index)
     text = wording.value(element)
     added = key.acknowledged.get(element)
-    edges = [edge(added, read, "wr", f"{text} is there twice")] if added else []
+    edges = [edge(added, read, "seen", f"{text} is there twice")] if added else []
     said = f"{text} was added once, and is there more than once"
     drawn = anomaly(history, read, [added] if added else [], edges, said)
     return (replace(drawn, name=f"{text} is there twice", headline=said),)

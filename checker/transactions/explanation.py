@@ -253,10 +253,11 @@ class Explanation:
         first = next(i for i, element in enumerate(line) if plain(element) in wrote)
         text = f"{self._name(step.source)} appended {_value(line[first])} to {self._key(step.key)} "
         text += f"before {self._name(step.target)}"
-        if then < 0:
-            late = self._wrote(step.target, step.key)[-1]
-            return f"{text} appended {_value(late)}, which nobody read"
         reader = self._name(int(self._parts.txn[read]))
+        if then < 0:
+            late = _value(self._wrote(step.target, step.key)[-1])
+            seen = _value(line[first])
+            return f"{text} appended {late}, as {reader} read {seen} and nobody read {late}"
         return f"{text} did {_value(line[then])}, as {reader} read {_value(line, first, then)}"
 
     def _shown(self, step: Step) -> tuple[int, int]:

@@ -167,8 +167,8 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
         text += f"; it may have seen half of a transfer: {names}"
     if more:
         text += f" (and {more:,} more read{'s' if more > 1 else ''})"
-    edges = [edge(half, read, "wr", "one account after the transfer") for half in halves]
-    edges += [edge(read, half, "rw", "the other before it") for half in halves]
+    edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
+    edges += [edge(read, half, "unseen", "the other before it") for half in halves]
     said = f"a read of the accounts found {_said(error, total)}"
     return Violation(NAMES[error.type], read, tuple(halves), tuple(edges), text, said)
 

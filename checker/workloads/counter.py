@@ -49,7 +49,7 @@ def _judge(calls: Sequence[Call]) -> Finding:
     data: dict[str, Any] = {"reads": rows, "errors": [rows[i] for i in errors]}
     if not errors:
         return Finding(data, lacks=None if reads else "no read was answered")
-    return Finding(data, _wrong(reads[errors[0]], rows[errors[0]], acked, len(errors)))
+    return Finding(data, _wrong(reads[errors[0]], rows[errors[0]], calls, len(errors)))
 
 
 def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
@@ -60,18 +60,22 @@ def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
     return lambda time: sums[bisect_left(times, time)]
 
 
-def _wrong(read: Call, row: Sequence[int], acked: Sequence[Call], count: int) -> Violation:
+def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) -> Violation:
     lowest, value, highest = row
     more = f" ({count} such reads)" if count > 1 else ""
     could = f"; anything from {lowest} to {highest} was possible" if lowest < highest else ""
     if value > highest:
         text = f"{who(read)} read {value}, though at most {highest} can have been added by then"
         said = f"the counter is too high: it read {value}, but at most {highest} had been added"
+        adds = (call for call in calls if call.invoke.f == "add" and call.invoke.time <= ends(read))
+        failed = [add for add in adds if is_failed(add) and number(add.invoke) > 0]
+        if value <= highest + sum(number(add.invoke) for add in failed):
+            text += f", not counting {len(failed):,} failed add{'s' * (len(failed) > 1)}"
         return Violation("too high", read, (), (), text + more + could, said)
     text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
     said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
-    before = sorted(acked, key=ends)
+    before = sorted(answered(calls, "add"), key=ends)
     last = before[: bisect_right([ends(add) for add in before], read.invoke.time - 1)][-1:]
     edges = [edge(add, read, "rt", "") for add in last]
-    edges += [edge(read, add, "rw", f"{value} is below {lowest}") for add in last]
+    edges += [edge(read, add, "unseen", f"{value} is below {lowest}") for add in last]
     return Violation("too low", read, tuple(last), tuple(edges), text + more + could, said)

@@ -105,7 +105,7 @@ class Mutex:
             text += ". If it runs out by itself, say after how long: `lease: 10s`"
         edges = (
             edge(first.acquire, second.acquire, "rt", "held the lock"),
-            edge(second.acquire, first.acquire, "ww", "held it, too"),
+            edge(second.acquire, first.acquire, "order", "held it, too"),
         )
         said = "the lock was granted before its holder had released it"
         return Violation("two holders", second.acquire, (first.acquire,), edges, text, said)
@@ -160,6 +160,6 @@ def _stale(before: Call, call: Call, count: int) -> Violation:
     text += f" {_token(before)}"
     if count > 1:
         text += f" ({count:,} such tokens)"
-    edges = (edge(before, call, "rt", ""), edge(call, before, "ww", "its token is no higher"))
+    edges = (edge(before, call, "rt", ""), edge(call, before, "order", "its token is no higher"))
     said = f"the lock gave out the fencing token {_token(call)} after {_token(before)}"
     return Violation("old token", call, (before,), edges, text, said)

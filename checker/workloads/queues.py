@@ -115,7 +115,7 @@ def _twice(duplicated: Counter[Hashable], taken: Sequence[Taken]) -> Violation:
     text = f"{who(takes[-1])} took {wording.value(value)}, which {who(takes[0])} had taken already"
     if len(duplicated) > 1:
         text += f" ({len(duplicated):,} such values)"
-    first = takes[:1] if takes[0] is not takes[-1] else []  # one drain may have it twice
+    first = [take for take in takes if take is not takes[-1]]  # one drain may have it twice
     values = wording.few([wording.value(value) for value in duplicated])
     said = f"the queue delivered {values} more than once"
     return Violation("taken twice", takes[-1], tuple(first), (), text, said)
@@ -151,7 +151,7 @@ def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call])
     text = f"{value}, which {who(put)} had put in, never came out"
     if lost.total() > 1:
         text += f" ({lost.total():,} such values)"
-    edges = (edge(put, last, "rt", ""), edge(last, put, "rw", f"{value} is not there"))
+    edges = (edge(put, last, "rt", ""), edge(last, put, "unseen", f"{value} is not there"))
     said = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
     return Violation("lost value", last, (put,), edges, text, said, lost=put)
 
@@ -194,18 +194,22 @@ def _nowhere(
     """Why a value cannot have been in the queue: who took it before, or put it in too late."""
     text = f"{who(take)} took {wording.value(value)}"
     before = [other for v, other in taken if v == value and ends(other) <= ends(take)]
+    puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
     if before[0] is not take:
         text += f", which {who(before[0])} had taken already"
-        edges = (edge(before[0], take, "ww", "took it"), edge(take, before[0], "ww", "took it"))
+        edges = (
+            edge(before[0], take, "order", "took it"),
+            edge(take, before[0], "order", "took it"),
+        )
         said = f"the queue delivered {wording.value(value)} more often than it was put in"
-        return Violation("taken twice", take, (before[0],), edges, text, said)
-    puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
+        others = (*(other for other in before if other is not take), *puts)
+        return Violation("taken twice", take, others, edges, text, said)
     if not puts:
         text += ", which nobody had put in"
         return Violation("value from nowhere", take, (), (), text, _strange(value))
     put = puts[0]
     is_late = put.invoke.time > ends(take)
     text += f", which {who(put)} {'put in only later' if is_late else 'had failed to put in'}"
-    order = [edge(put, take, "wr", wording.value(value))]
+    order = [edge(put, take, "taken", wording.value(value))]
     order += [edge(take, put, "rt", "")] if is_late else []
-    return Violation("value from nowhere", take, (put,), tuple(order), text, _strange(value))
+    return Violation("value from nowhere", take, tuple(puts), tuple(order), text, _strange(value))

@@ -279,7 +279,7 @@ def _absent(name: str, read: Call, values: Sequence[Any], known: Call, count: in
     text = f"{who(read)} did not read {value}, though {who(known)} {saw} before"
     if count > 1:
         text += f" ({count:,} {name}s: {_few(values, count)})"
-    edges = (edge(known, read, "rt", ""), edge(read, known, "rw", f"{value} is missing"))
+    edges = (edge(known, read, "rt", ""), edge(read, known, "unseen", f"{value} is missing"))
     return Violation(name, read, (known,), edges, text)
 
 

@@ -35,7 +35,8 @@ class Edge(Struct, frozen=True):
     """One operation must come before another, and why.
 
     Operations are named by the index of their invocation. `kind`: rt (real time), wr (reads-from),
-    ww (version order), rw (overwritten), or other words where a model has them.
+    ww (version order), rw (overwritten); of what is no register taken, seen, order and unseen; or
+    other words where a model has them.
     """
 
     source: int

@@ -60,7 +60,8 @@ def repeats_amounts(history: History, amounts: Collection[str]) -> bool | None:
     if not amounts or (history.sheet is not None and not set(amounts) & set(history.sheet.fs)):
         return False
     ops, partner = history.ops, history.partner
-    seen: list[Any] = []
+    seen: dict[int, Any] = {}  # by the line of the call
+    ended = 0  # the line of the last answer that repeats its amount
     answers: list[Any] = [0]
     unsure: list[Any] = []
     for i in history.invoked:
@@ -68,19 +69,24 @@ def repeats_amounts(history: History, amounts: Collection[str]) -> bool | None:
         if done is None or done.type == INFO:
             unsure += [op.value] if op.f in amounts else []
         elif done.type == OK and op.f not in amounts:
-            seen.append(done.value)
-        elif done.type == OK and op.value != done.value:
+            seen[i] = done.value
+        elif done.type == OK and done.value not in (None, op.value):
             return False
+        elif done.type == OK and done.value is None:  # which says nothing either way
+            unsure.append(op.value)
         elif done.type == OK:
             answers.append(op.value)
-    if len(answers) < 3:
+            ended = partner[i]
+    if len(answers) == 1:
         return False
+    numbers = [number for number in seen.values() if _is_number(number)]
+    if len(answers) == 2:  # one answer: no two can clash, so any later read of another number tells
+        return True if any(i > ended and (n or 0) != answers[1] for i, n in seen.items()) else None
     if not unsure:
-        return True if any(number not in answers for number in seen if _is_number(number)) else None
+        return True if any(number not in answers for number in numbers) else None
     least = min(answers) + sum(value for value in unsure if _is_number(value) and value < 0)
     most = max(answers) + sum(value for value in unsure if _is_number(value) and value > 0)
-    is_beyond = any(not least <= number <= most for number in seen if _is_number(number))
-    return True if is_beyond else None
+    return True if any(not least <= number <= most for number in numbers) else None
 
 
 def _is_number(value: Any) -> bool:

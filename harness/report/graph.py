@@ -26,7 +26,13 @@ KINDS: dict[str, tuple[str, str, str]] = {  # colour, short words, what it means
     "ww": ("#111111", "version order", "wrote the value before the other's"),
     "zxid": ("#111111", "zxid order", "has the lower zxid"),
     "rw": (RED, "overwritten", "read a value that the other replaced"),
+    # the same of what is no register: queues, sets, lists, counters, locks
+    "taken": ("#0B63CE", "taken", "put in what the other took out"),
+    "seen": ("#0B63CE", "seen", "the other saw its effect"),
+    "order": ("#111111", "order", "took effect before the other"),
+    "unseen": (RED, "not seen", "did not see the effect of the other"),
 }
+OF_VALUES = ("wr", "taken", "seen")  # kinds whose labels are values
 OTHER = ("#6F42C1", "", "")
 _NODE_HEIGHT = 34.0
 _SIZE, _SMALL = 9.5, 7.5
@@ -452,7 +458,7 @@ def _edge_words(edge: Edge) -> str:
     """The words on an arrow: its label, or what its kind means."""
     words = KINDS.get(edge.kind, OTHER)[1] or edge.kind
     label = clean(edge.label)
-    return f"{words}: {label}" if edge.kind == "wr" and label else label or words
+    return f"{words}: {label}" if edge.kind in OF_VALUES and label else label or words
 
 
 def _legend(axes: Axes, edges: Sequence[Edge], left: float, right: float, bottom: float) -> float:

@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from weaklink.harness.contracts.checker import Anomaly, Fold
 from weaklink.harness.history import Call
 from weaklink.harness.op import INFO, OK
-from weaklink.harness.report.graph import KINDS
+from weaklink.harness.report.graph import KINDS, OF_VALUES
 from weaklink.harness.report.lanes import end_of
 from weaklink.harness.report.words import clean, describe, show_value, who, within
 
@@ -96,13 +96,16 @@ def _rows(anomaly: Anomaly, core: list[int], calls: Mapping[int, Call], timed: b
     step = max(1, min(_STEP, _WIDEST // max(len(events), 1)))
     column = {(i, is_end): place * step for place, (_, is_end, i) in enumerate(events)}
     last = len(events) * step
+    has_keys = len({repr(calls[i].invoke.key) for i in core}) > 1
     rows = []
     for number, i in enumerate(core, 1):
         start, end = column[i, 0], column.get((i, 1), last)
         line = "=" if i == anomaly.at else "-"
         tip = "|" if ends[i] is not None else ">"
         bar = " " * start + "|" + line * max(end - start - 1, 1) + tip
-        operation = _plain(describe(calls[i]))
+        key = calls[i].invoke.key
+        of = f"key {show_value(key)}: " if has_keys and key is not UNSET else ""
+        operation = _plain(of + describe(calls[i]))
         rows.append(
             Row(number, _plain(who(calls[i])), operation, bar, _remark(anomaly, i, calls[i], timed))
         )
@@ -130,7 +133,7 @@ def why_in_order(anomaly: Anomaly, numbers: Mapping[int, int]) -> list[str]:
         if edge.source not in numbers or edge.target not in numbers:
             continue
         words, meaning = KINDS.get(edge.kind, ("", edge.kind, ""))[1:]
-        label = edge.label if edge.kind != "wr" else ""
+        label = edge.label if edge.kind not in OF_VALUES else ""
         why = label or meaning or words
         fold = folds.get((edge.source, edge.target))
         pair = f"{numbers[edge.source]:>2} before {numbers[edge.target]}"

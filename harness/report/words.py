@@ -15,6 +15,7 @@ from weaklink.harness.history import Call
 from weaklink.harness.op import OK, Op
 
 READS = ("read", "get")
+ASKS = (*READS, "contains", "dequeue", "pop", "extract-min")  # no answer of these is a mere ok
 OF_TREE = ("create", "delete", "setData", "exists", "getData", "getChildren")
 DONE = "done"
 _UNSAFE = re.compile(r"[^A-Za-z0-9._-]+")
@@ -121,7 +122,7 @@ def describe(call: Call) -> str:
     if op.f == "exists":
         return f"{request} → {'nothing' if done.value is None else 'there'}"
     answer = DONE if op.f == "multi" else _token(op, done.value) or _without_stats(done.value)
-    if answer is DONE or (op.f not in READS and (answer is None or done.value == op.value)):
+    if answer is DONE or (op.f not in ASKS and (answer is None or done.value == op.value)):
         return f"{request} ✓"
     return f"{request} → {show_value(answer)}"
 

@@ -159,7 +159,7 @@ def asked(*rows: Any) -> History:
         ("priority-queue", [("insert", 3), ("insert", 1), ("extract-min", None, 3)],
          "returned 3, but the queue is [1, 3]"),
         ("counter", [("increment", 2, 2), ("increment", 2, 5)],
-         "returned 5, but the value is 2 and would be 4"),
+         "returned 5, but the counter is 2 and would be 4"),
         ("unique-ids", [("generate", None, 7), ("generate", None, 7)],
          "returned 7, but the ids are given out: 7"),
         ("owner-mutex", [("acquire", None), ("release", None)],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -25,6 +26,7 @@ def said(capsys: pytest.CaptureFixture[str], name: str, *flags: str) -> tuple[in
         ("refused-cas.edn", "cas-register"),
         ("multi-register-start.edn", "multi-register:0"),
         ("counter-echo.jsonl", "counter"),
+        ("one-answered-add.jsonl", "counter"),
         ("list-append-no-f.edn", "list-append"),
     ],
 )
@@ -45,6 +47,24 @@ def test_the_write_whose_value_a_cas_replaced_is_told(capsys: pytest.CaptureFixt
     code, text = said(capsys, "cas-needs-its-write.jsonl", "--model", "cas-register")
     assert code == 1 and ": read by process 1 returned 1 " in text
     assert "write 2 ok" in text and "cas 2->3" not in text
+
+
+@pytest.mark.parametrize(
+    ("name", "model", "parts"),
+    [
+        ("blames-the-fresh-read", "register", [r"n2 +read -> 15 .*saw the older value"]),
+        ("two-leaders-in-a-term", "register", ["n1 and n3 both led term 3"]),
+        ("token-given-twice", "fenced-lock", ["the token 34 was given out twice"]),
+        ("counter-guilty-read-not-named", "counter", [r"read -> 7 .* 10 ms\n", "6  read -> 5"]),
+        ("two-answers-not-named", "counter", [r"increment 1 -> 0 .* 4 us\n"]),
+        ("answer-said-not-to-matter", "counter", [r"add 1 -> 0 .* 8 us\n"]),
+    ],
+)
+def test_what_is_to_blame_is_printed(
+    name: str, model: str, parts: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    code, text = said(capsys, f"{name}.jsonl", "--model", model)
+    assert code == 1 and all(re.search(part, text) for part in parts), text
 
 
 def test_both_transactions_of_a_circle_are_told_whole(capsys: pytest.CaptureFixture[str]) -> None:

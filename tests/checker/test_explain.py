@@ -269,13 +269,13 @@ def appended(texts: list[str]) -> list[list[Any]]:
 
 
 @pytest.mark.parametrize("count", [10, 30, 400])
-def test_a_lost_append_is_told_by_it_and_the_gets_around_it(count: int) -> None:
+def test_a_lost_append_is_told_by_it_and_the_get_after_it(count: int) -> None:
     texts = [f"{i % 7} " for i in range(count)]
     there = "".join(texts)
     end = 4 * count
     lost = (ok(end, end + 1, 0, "append", "z"), ok(end + 2, end + 3, 1, "get", there))
     anomaly = explained(merged(*appended(texts), *lost), KvAppend)
-    assert anomaly.core == (end - 2, end, end + 2)
+    assert anomaly.core == (end, end + 2)
     assert anomaly.verified
     assert (
         ', 2 ms after append "z" by process 0 had been acknowledged, when the value could only '
@@ -324,7 +324,7 @@ def test_a_lost_append_is_told_without_those_that_say_nothing_of_it() -> None:
     texts = appended(list("abcdefgh"))
     more = (ok(40, 41, 0, "append", "z"), ok(39, 43, 2, "append", "d"))
     anomaly = explained(merged(*texts, *late, *more, ok(42, 43, 1, "get", "abcdefgh")), KvAppend)
-    assert len(anomaly.core) == 3
+    assert len(anomaly.core) == 2
 
 
 def test_a_history_without_times_is_told_without_them() -> None:
@@ -460,7 +460,9 @@ def test_what_is_to_blame_is_named(model: str, parts: list[Any], said: str) -> N
 
 
 def test_a_core_says_from_where_it_has_no_order() -> None:
-    first = [("enqueue", "a"), ("enqueue", "b"), ("dequeue", "a")]
+    """Where it rests on too many answers to list them."""
+    early = [(f, "a") for _ in range(30) for f in ("enqueue", "dequeue")]
+    first = [*early, ("enqueue", "a"), ("enqueue", "b"), ("dequeue", "a")]
     takes = [*first, ("enqueue", "a"), ("dequeue", "a")]
     rows = [
         answered(2 * i, 2 * i + 1, 0, f, value if f == "enqueue" else None, value)

@@ -94,6 +94,25 @@ def test_answers_that_repeat_what_was_added_are_no_numbers() -> None:
     assert check(merged(*added(1, 1), third), "counter").verdict == INVALID  # new numbers
 
 
+def test_a_counter_whose_answers_repeat_their_amounts_is_never_accused(seeds: Seeds) -> None:
+    """However few the answers are, and also where some are null."""
+    valid = 0
+    for seed in seeds(200):
+        rng, rows, total = random.Random(f"repeats/{seed}"), [], 0
+        for i in range(0, 2 * rng.randint(1, 6), 2):
+            amount, how = rng.choice((1, 2, -1)), rng.choice(("read", "ok", "ok", "null", "lost"))
+            if how == "read":
+                rows.append(ok(i, i + 1, i, "read", total))
+                continue
+            done = [(i + 1, i, "ok", "add", amount if how == "ok" else None)] * (how != "lost")
+            rows.append([*lost(i, i, "add", amount), *done])
+            total += amount * (how != "lost" or rng.random() < 0.5)
+        verdict = check(merged(*rows), "counter").verdict
+        assert verdict != INVALID, rows
+        valid += verdict == VALID
+    assert valid > seeds.cases / 2
+
+
 def test_a_number_that_is_too_high_is_told() -> None:
     assert said(lost(0, 0, "increment", 1), ok(1, 2, 1, "read", 2)) == (
         "read by process 1 returned 2 at 2 ms, which is more than all increments add up to; "

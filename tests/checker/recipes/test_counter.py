@@ -99,7 +99,10 @@ def test_lost_update_is_told_with_both_increments_and_drawn() -> None:
     )
     [drawn] = result.anomalies
     assert history.ops[drawn.at].process == 1
-    assert {(e.kind, history.ops[e.source].process) for e in drawn.edges} == {("ww", 0), ("rw", 1)}
+    assert {(e.kind, history.ops[e.source].process) for e in drawn.edges} == {
+        ("order", 0),
+        ("unseen", 1),
+    }
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ def test_write_with_an_older_token_after_a_newer_write_is_invalid_and_named():
     assert "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.cause
     anomaly = result.anomalies[0]
     assert history.ops[anomaly.at].value == 3
-    assert {e.kind for e in anomaly.edges} == {"rt", "ww", "token"}
+    assert {e.kind for e in anomaly.edges} == {"rt", "order", "token"}
 
 
 def test_late_write_that_the_guard_refuses_is_valid_and_counted():

@@ -111,7 +111,7 @@ def test_item_taken_twice_is_told_with_both_takes_and_drawn() -> None:
         "at zxid 1:9"
     )
     [drawn] = result.anomalies
-    assert history.ops[drawn.at].process == 1 and {e.kind for e in drawn.edges} == {"ww"}
+    assert history.ops[drawn.at].process == 1 and {e.kind for e in drawn.edges} == {"order"}
 
 
 def test_lost_item_is_told_with_what_shows_that_it_is_gone() -> None:

@@ -1,0 +1,203 @@
+"""Which answers a violation rests on.
+
+An answer says that an operation happened or failed, by when, and with what result. Without it the
+operation may have happened at any time after its call, with any result, or not at all. Some answers
+are *enough* if the history has no order even without all the others. Then none of the others
+matters: whatever it is, it only rules out more orders.
+
+All answers together are enough. They are left out by trial, many at a time first, and stay out only
+where the checker finds that there is still no order. So what remains is always enough, however soon
+the trials end.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.checker.encode.encode import unanswered
+from weaklink.checker.encode.string_abstraction import live
+from weaklink.checker.encode.tasks import FOREVER, Task, known_at
+from weaklink.checker.explain import wording
+from weaklink.checker.explain.contradiction import say
+from weaklink.checker.model import OBSERVER, UNKNOWN, fitting
+from weaklink.checker.models.lock import FencedLock, LeasedLock
+from weaklink.checker.models.register import VersionedRegister
+from weaklink.checker.search.common import SLICE
+from weaklink.checker.search.decide import now
+from weaklink.harness.contracts.checker import Anomaly, Budget
+from weaklink.harness.history import History
+from weaklink.harness.op import FAIL, OK, TYPES
+
+MOST_NAMED = 20  # operations that an explanation lists
+MOST_WORK = 40_000  # tasks and configurations that all trials may look at
+SLICES = 15  # of work for one trial; if it takes longer, the answers stay
+
+
+class Answers:
+    """The answers of one key whose violation is complete when `last` returns. Operations are named
+    by `at`. `model` is as the user gave it, since failed operations may change which one fits."""
+
+    def __init__(
+        self, history: History, model: Any, tasks: Sequence[Task], last: Task, budget: Budget
+    ) -> None:
+        self._history, self._model, self._last, self._budget = history, model, last, budget
+        self._tasks = {task.at: task for task in tasks if task.call <= last.ret}
+        self._fs = {task.f for task in tasks}
+        self._work = MOST_WORK
+        self._failed = unanswered(history, model, _failures(history, model, last))
+        self._returns = sorted(task.ret for task in self._tasks.values() if task.must)
+        self._times = sorted(self._time(task.at) for task in self._tasks.values() if task.must)
+
+    def needed(self, named: Collection[int], likely: Collection[int] = ()) -> set[int]:
+        """The `named` operations, and few others, whose answers together are enough. Answers that
+        are not `likely` are left out first, and of both kinds the early ones. More than MOST_NAMED
+        are not reduced any further."""
+        answered = {at for at, task in self._tasks.items() if task.must} | self._failed.keys()
+        others = answered.difference(named)
+        if not others or self._are_enough(set(named)):
+            return set(named)
+        if others.intersection(likely) and self._are_enough({*named, *likely}):
+            others.intersection_update(likely)
+        kept = {*named, *others}
+        parts = [sorted(others, key=lambda at: (at in likely, at))]
+        while len(parts) <= MOST_NAMED and any(len(part) > 1 for part in parts):
+            parts, wholes = [part for part in parts if len(part) == 1], parts
+            for half in (half for part in wholes if len(part) > 1 for half in _halves(part)):
+                if self._work > 0 and self._are_enough(kept.difference(half)):
+                    kept.difference_update(half)
+                else:
+                    parts.append(half)
+        return kept
+
+    def _are_enough(self, kept: set[int]) -> bool:
+        """Whether it is known that there is no order with only these answers."""
+        self._work -= len(self._tasks)
+        if self._work < 0 or self._budget.expired():
+            return False
+        failed = (head[0] for at, head in self._failed.items() if at not in kept)
+        model = fitting(self._model, {*self._fs, *failed})
+        try:
+            tasks = _ranked(list(self._with_only(model, kept)))
+            verdict, spent = now(live(model, tasks), tasks, SLICES)
+        except Exception:
+            if type(model).__module__.startswith("weaklink."):
+                raise
+            return False  # a user's model need not know UNKNOWN if all operations have answers
+        self._work -= spent * SLICE
+        return verdict is not None and not verdict.valid
+
+    def _with_only(self, model: Any, kept: set[int]) -> Iterator[Task]:
+        """The tasks with only these answers. What only observes is nothing without its answer."""
+        kind = getattr(model, "kind", None)
+        free = [
+            Task(task.f, task.value, UNKNOWN, task.call, FOREVER, at)
+            for at, task in self._tasks.items()
+            if at not in kept and at not in self._failed
+        ]
+        for at, head in self._failed.items():
+            if at not in kept:
+                free.append(Task(*head, self._call(at), FOREVER, at))
+        yield from (t for t in free if kind is None or kind(t.f, t.value, UNKNOWN) != OBSERVER)
+        yield from (known_at(self._tasks[at], self._last.ret) for at in kept & self._tasks.keys())
+
+    def _call(self, at: int) -> int:
+        """The rank of a failed operation's call: that of the last return before it."""
+        if at in self._tasks:  # a refusal
+            return self._tasks[at].call
+        before = bisect_left(self._times, self._history.ops[at].time)
+        return self._returns[before - 1] if before else -1
+
+    def _time(self, at: int) -> int:
+        return self._history.times[self._history.partner[at]]
+
+
+def _failures(history: History, model: Any, last: Task) -> Iterator[int]:
+    """The operations on the same object that failed."""
+    ops, partner, key = history.ops, history.partner, history.ops[last.at].key
+    if history.sheet is None:
+        ends = [i for i, op in enumerate(ops) if op.type == FAIL]
+    else:
+        ends = (history.type_code == TYPES.index(FAIL)).nonzero()[0].tolist()
+    for at in (partner[end] for end in ends if partner[end] >= 0):
+        op = ops[at]
+        if op.is_client and (op.key == key or getattr(model, "keyed", False)):
+            yield at
+
+
+def _halves(part: list[int]) -> tuple[list[int], list[int]]:
+    return part[: len(part) // 2], part[len(part) // 2 :]
+
+
+def _ranked(tasks: list[Task]) -> list[Task]:
+    """The tasks by call, with a rank of its own for each event. A call that has the rank of a
+    return comes after it."""
+    events = [(task.call, 1, task.at) for task in tasks]
+    events += [(task.ret, 0, task.at) for task in tasks if task.must]
+    rank = {event[1:]: place for place, event in enumerate(sorted(events))}
+    ranked = (
+        Task(t.f, t.value, t.result, rank[1, t.at], rank.get((0, t.at), FOREVER), t.at)
+        for t in tasks
+    )
+    return sorted(ranked, key=lambda task: task.call)
+
+
+# Naming the answers in an anomaly.
+
+
+def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: Any) -> Anomaly:
+    """The anomaly with every operation (by `at`) whose answer it rests on. Where they are too many
+    to list, a note says of which kinds they are."""
+    ats = sorted({*needed, *_no_echo(history, model, needed)})
+    ops = {history.index(at): history.ops[at] for at in ats}
+    shown = {*anomaly.core, *(index for fold in anomaly.folded for index in fold.ops)}
+    missing = [index for index in ops if index not in shown]
+    if not anomaly.starts:  # else it only says of them that they may be over already
+        anomaly = replace(anomaly, forgotten=tuple(i for i in anomaly.forgotten if i not in ops))
+    if missing and len(anomaly.core) + len(missing) > MOST_NAMED:
+        fs = ", ".join(sorted({ops[index].f for index in missing}))
+        note = f"this may also rest on the answers to other operations ({fs}), which are not shown"
+        return replace(anomaly, notes=(note,))
+    times = [*anomaly.window, *(ops[index].time for index in missing)]
+    return replace(
+        anomaly,
+        core=(*anomaly.core, *missing),
+        ops=tuple(sorted({*anomaly.ops, *missing})),
+        window=(min(times), max(times)),
+        verified=anomaly.verified is not False,
+    )
+
+
+def _no_echo(history: History, model: Any, needed: Collection[int]) -> set[int]:
+    """Where all these increments were answered with their own amounts: one (by `at`) that was not.
+    It shows that answers are the new number, and do not just repeat the amount."""
+    amounts = frozenset() if hasattr(model, "repeats") else getattr(model, "amounts", frozenset())
+    ops, partner = history.ops, history.partner
+
+    def answered(ats: Iterable[int]) -> Iterator[tuple[int, bool]]:
+        for at in (at for at in ats if partner[at] >= 0):
+            done = ops[partner[at]]
+            if done.f in amounts and done.type == OK and done.value is not None:
+                yield at, done.value == ops[at].value
+
+    if {is_echo for _, is_echo in answered(needed)} != {True}:
+        return set()
+    return set(islice((at for at, is_echo in answered(history.invoked) if not is_echo), 1))
+
+
+def hidden_answers(
+    history: History, model: Any, tasks: Sequence[Task], anomaly: Anomaly
+) -> Iterator[str]:
+    """The numbers, versions and tokens that a row shows as a mere "ok", since they equal the
+    argument."""
+    named = set(anomaly.core) - set(anomaly.forgotten)
+    fs = {VersionedRegister: ("write", "cas"), FencedLock: ("acquire",), LeasedLock: ("acquire",)}
+    for task in tasks:
+        if task.f in fs.get(type(model), ("increment",)) and task.must and task.result is not None:
+            asked, done = history.ops[task.at], history.ops[history.partner[task.at]]
+            if history.index(task.at) in named and asked.value == done.value:
+                yield f"{say(history, task)} returned {wording.value(done.value)}"
