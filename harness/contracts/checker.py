@@ -105,7 +105,7 @@ class Anomaly(Struct, frozen=True):
     `kind` is the kind of violation, as the algorithm that found it calls it. `verified` says
     whether the core was judged once more, alone, and found to contradict itself (None: nobody
     did): with its chains (`folded`), with operations that may as well not have happened
-    (`forgotten`: what they were answered is not needed), and from any of the states that the core
+    (`forgotten`: without `starts`, any other answer would do as well), and from any of the states that the core
     may begin in (`starts`, in words; empty: from the very beginning). `more` is how many operations
     belong to the contradiction besides `core`, where they are too many to list. `attempts` are the
     longest partial orders of the core, each with why it stops.

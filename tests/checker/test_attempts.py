@@ -164,9 +164,6 @@ def asked(*rows: Any) -> History:
          "returned 7, but the ids are given out: 7"),
         ("owner-mutex", [("acquire", None), ("release", None)],
          "not possible: the lock is held by 0"),
-        ("reentrant-mutex", [("acquire", None, None, 0), ("acquire", None, None, 0),
-                             ("acquire", None, None, 1)],
-         "not possible: the lock is held by 0, 2 times"),
         ("fenced-lock", [("acquire", None, 3, 0), ("release", None, None, 0),
                          ("acquire", None, 2, 1)],
          "returned 2, but the lock is free, after token 3"),
@@ -180,3 +177,12 @@ def test_every_model_says_what_it_is_and_why_it_refuses(name: str, rows: Any, wh
     found = tried(asked(*rows), name)
     assert found[0].refusals[0].why == why
     assert len(found[0].steps) >= 1
+
+
+def test_a_reentrant_lock_says_how_often_it_is_held() -> None:
+    """The core needs only one of the two acquires; the order of all operations has both."""
+    found = tried(asked(*(("acquire", None, None, by) for by in (0, 0, 1))), "reentrant-mutex")
+    assert [attempt.refusals[0].why for attempt in found] == [
+        "not possible: the lock is held by 0",
+        "not possible: the lock is held by 0, 2 times",
+    ]

@@ -26,6 +26,8 @@ from weaklink import MODELS, Linearizable, Transactions
 from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.linearizable import division
 from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.workloads.counter import Counter
+from weaklink.checker.workloads.queues import UnorderedQueue
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, Anomaly
 from weaklink.harness.history import History
@@ -241,6 +243,20 @@ def test_answers_that_are_too_many_to_list_are_named_by_their_kind() -> None:
     assert one.text[-1] == (
         "this may also rest on the answers to other operations (write), which are not shown"
     )
+
+
+@pytest.mark.parametrize(
+    ("checker", "rows", "core", "said"),
+    [
+        (Counter(), [("add", 4, 4, "fail"), ("read", None, 4)], 1, "not counting 1 failed add"),
+        (UnorderedQueue(), [("enqueue", 1, 1)] * 2 + [("dequeue", None, 1)] * 3, 5, "already"),
+        (UnorderedQueue(), [("enqueue", 1, 1, "fail")] * 2 + [("dequeue", None, 1)], 3, "put in"),
+    ],
+)
+def test_workloads_name_what_they_counted(checker: Any, rows: Any, core: int, said: str) -> None:
+    history = merged(*(call(2 * i, 2 * i + 1, 0, *row) for i, row in enumerate(rows)))
+    (anomaly,) = checker.check(history, Unlimited()).anomalies
+    assert len(anomaly.core) == core and anomaly.sentence.endswith(said)
 
 
 def test_a_failure_is_an_answer_too() -> None:

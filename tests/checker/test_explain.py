@@ -218,6 +218,13 @@ def test_a_long_read_is_told_all_that_it_could_have_returned() -> None:
     assert anomaly.sentence.endswith("when the value could only have been 1, 2 or 3")
 
 
+def test_late_in_a_long_history_a_read_is_also_told_all_that_it_could_have_returned() -> None:
+    """The write of 3 makes no difference to the contradiction."""
+    writes = [ok(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(400)]
+    late = ok(800, 803, 1, "read", 0), ok(801, 802, 2, "write", 3)
+    assert explained(merged(*writes, *late)).sentence.endswith("only have been 1 or 3")
+
+
 @pytest.mark.parametrize("name", ["register", "cas-register"])
 def test_the_values_that_are_named_and_no_others_could_have_been_read(
     name: str, seeds: Seeds
