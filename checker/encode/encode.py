@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 from msgspec import UNSET, Struct
@@ -104,8 +105,11 @@ def unanswered(history: History, model: Any, ats: Iterable[int]) -> dict[int, He
     """What the operations invoked at these places would be to a model if they had no answers.
     Those that would mean nothing to it are left out."""
     heads = _Heads(model, is_joined=getattr(model, "keyed", False))
-    asked = ((at, heads.head(at, history.ops[at], LOST, None)) for at in ats)
-    return {at: head for at, head in asked if head and not unfit(model, [head])}
+    asked = {}
+    for at in ats:
+        with suppress(Unfit):
+            asked[at] = heads.head(at, history.ops[at], LOST, None)
+    return {at: head for at, head in asked.items() if head and not unfit(model, [head])}
 
 
 def _events(history: History, split: str | None) -> Iterator[Event]:

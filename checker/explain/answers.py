@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import islice
 from typing import Any
 
@@ -24,6 +25,7 @@ from weaklink.checker.encode.string_abstraction import live
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
 from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
+from weaklink.checker.explain.minimize import MOST_IDLE, without_idle
 from weaklink.checker.model import OBSERVER, UNKNOWN, fitting
 from weaklink.checker.models.lock import FencedLock, LeasedLock
 from weaklink.checker.models.register import VersionedRegister
@@ -36,6 +38,8 @@ from weaklink.harness.op import FAIL, OK, TYPES
 MOST_NAMED = 20  # operations that an explanation lists
 MOST_WORK = 40_000  # tasks and configurations that all trials may look at
 SLICES = 15  # of work for one trial; if it takes longer, the answers stay
+FEW_KINDS = 100  # of operations; among more it takes too long to find those that nobody can see
+OTHERS = "this may also rest on the answers to other operations{}, which are not shown"
 
 
 class Answers:
@@ -50,8 +54,6 @@ class Answers:
         self._fs = {task.f for task in tasks}
         self._work = MOST_WORK
         self._failed = unanswered(history, model, _failures(history, model, last))
-        self._returns = sorted(task.ret for task in self._tasks.values() if task.must)
-        self._times = sorted(self._time(task.at) for task in self._tasks.values() if task.must)
 
     def needed(self, named: Collection[int], likely: Collection[int] = ()) -> set[int]:
         """The `named` operations, and few others, whose answers together are enough. Answers that
@@ -64,15 +66,21 @@ class Answers:
         if others.intersection(likely) and self._are_enough({*named, *likely}):
             others.intersection_update(likely)
         kept = {*named, *others}
-        parts = [sorted(others, key=lambda at: (at in likely, at))]
+        parts = [sorted(others, key=lambda at: (at in likely, at))] if self._work > 0 else []
         while len(parts) <= MOST_NAMED and any(len(part) > 1 for part in parts):
-            parts, wholes = [part for part in parts if len(part) == 1], parts
-            for half in (half for part in wholes if len(part) > 1 for half in _halves(part)):
-                if self._work > 0 and self._are_enough(kept.difference(half)):
-                    kept.difference_update(half)
-                else:
-                    parts.append(half)
+            parts = [half for part in parts for half in self._halves(part, kept)]
         return kept
+
+    def _halves(self, part: list[int], kept: set[int]) -> list[list[int]]:
+        """The halves that must stay of a part that must. The other one is taken out of `kept`."""
+        if len(part) == 1:
+            return [part]
+        first, second = part[: len(part) // 2], part[len(part) // 2 :]
+        for out, left in ((first, second), (second, first)):
+            if self._work > 0 and self._are_enough(kept.difference(out)):
+                kept.difference_update(out)
+                return [left]
+        return [first, second]
 
     def _are_enough(self, kept: set[int]) -> bool:
         """Whether it is known that there is no order with only these answers."""
@@ -83,6 +91,8 @@ class Answers:
         model = fitting(self._model, {*self._fs, *failed})
         try:
             tasks = _ranked(list(self._with_only(model, kept)))
+            if len(tasks) <= MOST_IDLE and len({(t.f, t.value) for t in tasks}) <= FEW_KINDS:
+                tasks = without_idle(model, tasks, [model.initial()])
             verdict, spent = now(live(model, tasks), tasks, SLICES)
         except Exception:
             if type(model).__module__.startswith("weaklink."):
@@ -109,11 +119,14 @@ class Answers:
         """The rank of a failed operation's call: that of the last return before it."""
         if at in self._tasks:  # a refusal
             return self._tasks[at].call
-        before = bisect_left(self._times, self._history.ops[at].time)
-        return self._returns[before - 1] if before else -1
+        before = bisect_left(self._returns, (self._history.times[at],))
+        return self._returns[before - 1][1] if before else -1
 
-    def _time(self, at: int) -> int:
-        return self._history.times[self._history.partner[at]]
+    @cached_property
+    def _returns(self) -> list[tuple[int, int]]:
+        """The time and the rank of each return, in order."""
+        times, partner = self._history.times, self._history.partner
+        return sorted((times[partner[t.at]], t.ret) for t in self._tasks.values() if t.must)
 
 
 def _failures(history: History, model: Any, last: Task) -> Iterator[int]:
@@ -127,10 +140,6 @@ def _failures(history: History, model: Any, last: Task) -> Iterator[int]:
         op = ops[at]
         if op.is_client and (op.key == key or getattr(model, "keyed", False)):
             yield at
-
-
-def _halves(part: list[int]) -> tuple[list[int], list[int]]:
-    return part[: len(part) // 2], part[len(part) // 2 :]
 
 
 def _ranked(tasks: list[Task]) -> list[Task]:
@@ -152,6 +161,9 @@ def _ranked(tasks: list[Task]) -> list[Task]:
 def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: Any) -> Anomaly:
     """The anomaly with every operation (by `at`) whose answer it rests on. Where they are too many
     to list, a note says of which kinds they are."""
+    if len(needed) > MOST_WORK:  # too many even to look at
+        forgotten = anomaly.forgotten if anomaly.starts else ()
+        return replace(anomaly, forgotten=forgotten, notes=(OTHERS.format(""),))
     ats = sorted({*needed, *_no_echo(history, model, needed)})
     ops = {history.index(at): history.ops[at] for at in ats}
     shown = {*anomaly.core, *(index for fold in anomaly.folded for index in fold.ops)}
@@ -160,8 +172,7 @@ def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: A
         anomaly = replace(anomaly, forgotten=tuple(i for i in anomaly.forgotten if i not in ops))
     if missing and len(anomaly.core) + len(missing) > MOST_NAMED:
         fs = ", ".join(sorted({ops[index].f for index in missing}))
-        note = f"this may also rest on the answers to other operations ({fs}), which are not shown"
-        return replace(anomaly, notes=(note,))
+        return replace(anomaly, notes=(OTHERS.format(f" ({fs})"),))
     times = [*anomaly.window, *(ops[index].time for index in missing)]
     return replace(
         anomaly,

@@ -24,7 +24,7 @@ from weaklink.checker.explain.core import (
     real_time_edges,
 )
 from weaklink.checker.explain.headline import headline, increments, with_older_read
-from weaklink.checker.explain.minimize import shrink
+from weaklink.checker.explain.minimize import shrink, without_idle
 from weaklink.checker.model import OBSERVER, UNKNOWN, fitting, same, tag, unseen
 from weaklink.checker.models.lock import FencedLock, fence
 from weaklink.checker.models.register import is_pair
@@ -222,7 +222,7 @@ def tell_searched(
     source = twin or _source(model, prefix, small, last)
     told = [last] if source is None else [last, source]
     edges = _source_edges(model, small, None if twin else source, last)
-    likely = {task.at for task in small.tasks if task.must}
+    likely = {task.at for task in small.tasks if task.must} - small.optional
     needed = answers.needed({task.at for task in told}, likely)
     if len(needed) <= MOST_NAMED:
         small = _core_of(model, prefix, needed, () if twin else small.tasks)
@@ -259,7 +259,10 @@ def _core_of(model: Any, prefix: Sequence[Task], needed: set[int], near: Sequenc
     observes = observing(model, prefix)
     others = [forget(task) for task in near if task.at not in needed and not observes(task)]
     tasks = [t for t in prefix if t.at in needed] + others[::-1][: MOST_NAMED - len(needed)]
-    return Core(sorted(tasks, key=lambda task: task.call), [model.initial()])
+    starts = [model.initial()]
+    tasks.sort(key=lambda task: task.call)
+    useful = {task.at for task in without_idle(model, tasks, starts)} | needed
+    return Core([task for task in tasks if task.at in useful], starts)
 
 
 def _source(model: Any, prefix: Sequence[Task], small: Core, last: Task) -> Task | None:

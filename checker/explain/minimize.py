@@ -1,17 +1,22 @@
 """Shrinking a violation: the fewest operations that still cannot be put in order.
 
-There are two ways to find a core. Where the model says what operations need, the history is cut off
-at an operation that says what was there (`anchored`). Otherwise answers are left out by trial, and
-the history is cut off at a moment by letting the object be in any state that it can be in at all
-(`core_by_trials`). Of the other operations a core has those that could have made a difference
-(`without_idle`).
+First each other operation is tried together with the one that cannot be placed. If no two are
+enough, only the latter is kept, and the history is cut off just before it. As long as there is an
+order (see checker/explain/relaxed_search.py), an operation that refutes it is kept, too; or more of
+the past, where none does. When there is no order any more, each kept operation is left out by way
+of trial. What is left contradicts itself whatever all others did, of which those are told that
+could have made a difference (`without_idle`).
 
-Every step is sound: an order of the history is one of the core.
+Every step is sound: an order of the history is one of the core. The history is cut off at a moment
+by letting the object be in any state that it can be in at all; where those are too many, at an
+operation that says what was there (`anchored`).
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any
 
 from msgspec import Struct
@@ -28,15 +33,136 @@ from weaklink.checker.search.decide import now
 from weaklink.checker.search.unknown_start import Anywhere, Starts
 from weaklink.harness.contracts.checker import Budget
 
-ENOUGH = 5  # cores, of which the smallest is taken
+FEW = 300  # tasks of a history that is short enough to be told from its beginning
+MOST_KEPT = 40
+MOST_PAIRS = 300
+LOOKS = 20_000  # configurations looked at for all pairs
+ENOUGH = 5  # cores of two, of which the smallest is taken
 SMALL = 3  # operations of a core that is not made smaller
+MOST_NEAR = 3_000  # tasks after the cut
 
 
 def shrink(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> Core:
     """A small core of a violating prefix; `last`, which returns at its end, stays."""
-    return anchored(model, tasks, last, budget) or core_by_trials(
-        Starts(model, tasks), last, budget
-    )
+    starts = Starts(model, tasks)
+    tried = Hunt(starts, last, budget).core(), anchored(model, tasks, last, budget)
+    cores = [core for core in tried if core is not None]
+    if not cores:
+        return core_by_trials(starts, last, budget)
+    return min(cores, key=lambda core: len(core.tasks))
+
+
+class Hunt:
+    """The search for operations to keep."""
+
+    def __init__(self, starts: Starts, last: Task, budget: Budget) -> None:
+        self._model, self._tasks = starts.model, starts.tasks
+        self._last, self._budget = last, budget
+        self._starts, self._observes = starts, starts.observes
+        self._by_return = sorted(starts.tasks, key=lambda task: -task.ret)
+
+    def core(self) -> Core | None:
+        """The core, or None where none is found this way; of a short history one from its very
+        beginning, where that is no larger."""
+        place = next(i for i, task in enumerate(self._tasks) if task.at == self._last.at)
+        late = self._pair() or self._from(place, 1)
+        early = self._from(place, len(self._tasks)) if len(self._tasks) <= FEW else None
+        if early is not None and (late is None or len(early.tasks) <= len(late.tasks)):
+            return early
+        return late
+
+    def _pair(self) -> Core | None:
+        """The smallest core of the last operation and one other, of those that returned last."""
+        cores: list[Core] = []
+        looks = 0
+        for task in self._others():
+            pair = [self._last, task]
+            moment = min(task.call, self._last.call)
+            window = self._window(moment, self._after(moment))
+            if window is None:
+                break
+            if _contradict(window, pair):
+                cores.append(self._build_core(moment, pair))
+            looks += window.looks
+            is_small = bool(cores) and len(cores[-1].tasks) <= SMALL
+            if is_small or len(cores) >= ENOUGH or looks > LOOKS or self._budget.expired():
+                break
+        return min(cores, key=lambda core: len(core.tasks), default=None)
+
+    def _others(self) -> Iterator[Task]:
+        """The operations to try together with the last one: first those that had returned before it
+        was called, then those that overlap it; of both the ones that returned last."""
+        early = bisect_left(self._by_return, -self._last.call, key=lambda task: -task.ret)
+        for first in (early, 0):
+            for task in islice(self._by_return, first, first + MOST_PAIRS // 2):
+                if task.must and task.at != self._last.at:
+                    yield task
+
+    def _from(self, place: int, size: int) -> Core | None:
+        try:
+            contradiction = self._contradiction(place, size)
+            return None if contradiction is None else self._fewest(*contradiction)
+        except Unsure:
+            return None
+
+    def _contradiction(self, place: int, size: int) -> tuple[int, list[Task]] | None:
+        """A moment, and tasks after it that contradict one another. The first moment that is tried
+        is `size` calls before that of the last one, which is at `place`."""
+        core = [self._last]
+        while True:
+            moment = self._tasks[place - size].call if size <= place else -1
+            near = self._after(moment)
+            if len(near) > MOST_NEAR:
+                return None
+            window = self._window(moment, near)
+            called = [task for task in near if task.call >= moment]
+            while window is not None and not self._budget.expired():
+                order = window.order(core)
+                if order is None:
+                    return moment, core
+                refuting = window.refuting(order, called)
+                if not refuting or len(core) >= MOST_KEPT:
+                    break
+                core.append(max(refuting, key=lambda task: task.ret))
+            if moment < 0 or self._budget.expired():
+                return None
+            size *= 2
+
+    def _after(self, moment: int) -> list[Task]:
+        """What had not returned by a moment, by call."""
+        return _open_since(self._by_return, moment, MOST_NEAR)
+
+    def _window(self, moment: int, near: Sequence[Task]) -> RelaxedSearch | None:
+        """The history from a moment on; None where the states that it may begin in are too many."""
+        starts = self._starts.among(near, moment) if moment >= 0 else [self._model.initial()]
+        if not starts:
+            return None
+        others = [task for task in near if not self._observes(task)]
+        return RelaxedSearch(self._model, starts, moment, others, self._observes)
+
+    def _fewest(self, moment: int, core: list[Task]) -> Core:
+        """The core, with no more kept than needed, and cut as late as can be."""
+        window = self._window(moment, self._after(moment))
+        assert window is not None
+        for task in core[1:]:
+            fewer = [other for other in core if other.at != task.at]
+            if _contradict(window, fewer):
+                core = fewer
+        late = min(task.call for task in core) if moment >= 0 else -1
+        later = self._window(late, self._after(late))
+        if late > moment and later is not None and _contradict(later, core):
+            return self._fewest(late, core)
+        return self._build_core(moment, core)
+
+    def _build_core(self, moment: int, core: Sequence[Task]) -> Core:
+        """The core: the contradicting tasks, and the other operations that could make a
+        difference."""
+        near = self._after(moment)
+        tasks, optional = _with_updates(core, near, self._observes)
+        starts = self._starts.among(near, moment) if moment >= 0 else [self._model.initial()]
+        left = without_idle(self._model, tasks, starts, optional)
+        starts = self._starts.among(left, moment) if moment >= 0 else starts
+        return Core(left, starts, moment >= 0, optional & {task.at for task in left}, moment)
 
 
 def _open_since(by_return: Sequence[Task], moment: int, most: int) -> list[Task]:
@@ -58,6 +184,13 @@ def _with_updates(
     ats = {task.at for task in core}
     tasks = [task for task in near if task.at in ats or not observes(task)]
     return tasks, frozenset(task.at for task in tasks if task.at not in ats)
+
+
+def _contradict(window: RelaxedSearch, tasks: Sequence[Task]) -> bool:
+    try:
+        return window.order(tasks) is None
+    except Unsure:
+        return False
 
 
 # Cores that begin with an *anchor*: an operation that says itself what was there before it.

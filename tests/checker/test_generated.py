@@ -51,11 +51,11 @@ def test_every_generated_history_is_certified_and_judged_as_certified(seeds: See
         assert result.verdict == (INVALID if shape.bad else VALID), shape
 
 
-def test_a_stale_read_that_hundreds_of_others_overlap_is_told_by_two_operations() -> None:
+def test_a_stale_read_that_hundreds_of_others_overlap_is_told_by_three_operations() -> None:
     made = generate(Shape(3_000, 200, values=5, bad=STALE))
     (anomaly,) = check(made.history(), "register").anomalies
     assert anomaly.verified
-    assert len(anomaly.core) == 2
+    assert len(anomaly.core) == 3  # the read, the write of its value, and the write after that
 
 
 def test_a_busy_window_is_one_during_which_others_write() -> None:

@@ -19,7 +19,6 @@ from weaklink.checker.encode.tasks import Task, forget
 from weaklink.checker.explain import minimize, verify_core
 from weaklink.checker.explain.core import Core, contradicts
 from weaklink.checker.explain.minimize import anchored, without_idle
-from weaklink.checker.explain.relaxed_search import RelaxedSearch
 from weaklink.checker.search.budget import Unlimited
 from weaklink.checker.search.decide import now
 from weaklink.checker.search.unknown_start import Anywhere, From, Starts
@@ -107,15 +106,20 @@ def has_order_without_some(model: Any, start: Any, core: Core) -> bool:
     return False
 
 
+def kept_core(model: Any, tasks: Any, last: Task, budget: Any) -> Core:
+    return minimize.core_by_trials(Starts(model, tasks), last, budget)
+
+
 @pytest.mark.parametrize("name", ["register", "cas-register", "kv", "mutex", "kv-append"])
-def test_every_core_contradicts_itself(name: str, seeds: Seeds) -> None:
+@pytest.mark.parametrize("how", [minimize.shrink, kept_core])
+def test_every_core_contradicts_itself(name: str, how: Any, seeds: Seeds) -> None:
     """The oracle finds no order of the core, from any state that it may begin in."""
     cores = 0
     for _, model, tasks in some(name, seeds(200), 10):
         if is_legal(model, tasks):
             continue
         last = max((t for t in tasks if t.must), key=lambda t: t.ret)
-        core = minimize.shrink(model, tasks, last, Unlimited())
+        core = how(model, tasks, last, Unlimited())
         assert last.at in {t.at for t in core.tasks}
         for start in core.starts:
             assert not has_order_without_some(model, start, core), (tasks, core)
@@ -131,13 +135,11 @@ def test_an_order_of_the_history_is_one_whatever_is_kept(name: str, seeds: Seeds
     for rng, model, tasks in some(name, seeds(100)):
         if not is_legal(model, tasks) or not any(t.must for t in tasks):
             continue
+        hunt = minimize.Hunt(Starts(model, tasks), next(t for t in tasks if t.must), Unlimited())
         moment = rng.choice([-1, rng.choice(tasks).call])
-        near, known = [t for t in tasks if t.ret >= moment], Starts(model, tasks)
-        starts = known.among(near, moment) if moment >= 0 else [model.initial()]
-        free = [task for task in near if not known.observes(task)]
-        window = RelaxedSearch(model, starts, moment, free, known.observes)
+        window = hunt._window(moment, hunt._after(moment))
         after = [t for t in tasks if t.must and t.call >= moment]
-        if not starts or not after:
+        if window is None or not after:
             continue
         tried += 1
         kept = rng.sample(after, rng.randint(1, len(after)))
