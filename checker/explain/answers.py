@@ -186,7 +186,7 @@ def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: A
 def _no_echo(history: History, model: Any, needed: Collection[int]) -> set[int]:
     """Where all these increments were answered with their own amounts: one (by `at`) that was not.
     It shows that answers are the new number, and do not just repeat the amount."""
-    amounts = frozenset() if hasattr(model, "repeats") else getattr(model, "amounts", frozenset())
+    amounts: Collection[str] = () if hasattr(model, "repeats") else getattr(model, "amounts", ())
     ops, partner = history.ops, history.partner
 
     def answered(ats: Iterable[int]) -> Iterator[tuple[int, bool]]:

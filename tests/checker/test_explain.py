@@ -475,4 +475,4 @@ def test_a_core_says_from_where_it_has_no_order() -> None:
         answered(2 * i, 2 * i + 1, 0, f, value if f == "enqueue" else None, value)
         for i, (f, value) in enumerate(takes)
     ]
-    assert explained(merged(*rows), "fifo-queue").starts == ('["b", "a"]',)
+    assert explained(merged(*rows), "fifo-queue").starts == ('["b"]',)
