@@ -87,8 +87,13 @@ class Answers:
         self._work -= len(self._tasks)
         if self._work < 0 or self._budget.expired():
             return False
-        failed = (head[0] for at, head in self._failed.items() if at not in kept)
-        model = fitting(self._model, {*self._fs, *failed})
+        # Which model fits a key depends on what was done with it, and so on what failed.
+        sure = {self._tasks[at].f for at in kept if at in self._tasks}
+        fs = self._fs | {head[0] for at, head in self._failed.items() if at not in kept}
+        models = (fitting(self._model, some) for some in (fs, *({*sure, f} for f in sorted(fs))))
+        return all(self._has_no_order(one, kept) for one in {type(m): m for m in models}.values())
+
+    def _has_no_order(self, model: Any, kept: set[int]) -> bool:
         try:
             tasks = _ranked(list(self._with_only(model, kept)))
             if len(tasks) <= MOST_IDLE and len({(t.f, t.value) for t in tasks}) <= FEW_KINDS:
@@ -112,6 +117,7 @@ class Answers:
         for at, head in self._failed.items():
             if at not in kept:
                 free.append(Task(*head, self._call(at), FOREVER, at))
+        free = [task for task in free if model is self._model or task.f in model.fs]
         yield from (t for t in free if kind is None or kind(t.f, t.value, UNKNOWN) != OBSERVER)
         yield from (known_at(self._tasks[at], self._last.ret) for at in kept & self._tasks.keys())
 
