@@ -200,8 +200,8 @@ def check(
         list[str],
         typer.Argument(
             metavar="HISTORY...",
-            help="history.jsonl, history.edn, jepsen.log, CSV, OpenTelemetry spans, run folders; "
-            "- is the standard input",
+            help="history.jsonl, history.edn, jepsen.log, CSV, OpenTelemetry spans, run folders, "
+            "etcd's robustness reports; - is the standard input",
         ),
     ],
     model: Annotated[
@@ -291,7 +291,7 @@ def check(
     from weaklink.harness.commands import check as commands
 
     if model is None:
-        return commands.check_runs(histories, time_limit, json=json)
+        return commands.check_folders(histories, time_limit, memory_limit, json=json)
     how = commands.terms(
         model,
         time_limit,

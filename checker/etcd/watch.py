@@ -1,0 +1,176 @@
+"""The promises of a watch: https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis
+
+Some can be judged by the responses alone (`Told.read`). The others need the changes of each
+revision (`Told.compare`), and these are only known once watches have said what unanswered requests
+did. So each watch is read twice.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from itertools import groupby, islice
+from operator import attrgetter
+
+from weaklink.checker.etcd.finding import Finding, change, held, quoted
+from weaklink.checker.etcd.store import Change, Effect, agrees, hashed
+from weaklink.harness.readers.etcd import PUT, Event, Report, Watched
+
+Log = Sequence[tuple[Change, ...]]
+Sight = tuple[Watched, frozenset[Effect]]  # all that a watch of these keys saw of a revision
+_Wrong = tuple[str, str, str | None, str, str]  # promise, what, key, expected, got
+
+EVERYTHING = Watched(with_prefix=True)
+_REVISION = attrgetter("revision")
+
+
+class Told:
+    """What all watches of a report were told. `sights` has, for the revisions that are not
+    `answered`, each different sight with the first response that had it. `newest` is the highest
+    revision that was mentioned, and where. `tick` is called often, and may raise."""
+
+    def __init__(self, report: Report, answered: Container[int], tick: Callable[[], None]) -> None:
+        self._report, self._answered, self._tick = report, answered, tick
+        self.sights: dict[int, dict[Sight, tuple[int, int]]] = defaultdict(dict)
+        self.newest: tuple[int, tuple[int, int] | None] = (1, None)
+        self.events = 0
+        self._sound: list[int] = []  # watches in which `read` found nothing wrong
+        self._says_create = False
+
+    def read(self) -> Iterator[Finding]:
+        """The first promise that each watch breaks by its own responses."""
+        for number in range(len(self._report.watches)):
+            if finding := self._read(number):
+                yield finding
+            else:
+                self._sound.append(number)
+
+    def compare(self, log: Log) -> Iterator[Finding]:
+        """Where each of the other watches first differs from the log, as far as that goes."""
+        return filter(None, (self._compare(number, log) for number in self._sound))
+
+    def _read(self, number: int) -> Finding | None:
+        asked, responses = self._report.watch(number)
+        last = progress = 0  # revisions of the last event, and of the last notification
+        keys: set[str] = set()  # of the last revision, in this response
+        seen: dict[tuple[int, int], list[Event]] = defaultdict(list)  # by revision and response
+        newest, start = self.newest, max(asked.revision, 2)
+        for nth, response in enumerate(responses, 1):
+            self._tick()
+            keys.clear()
+            for event in response.events or ():
+                revision = event.revision
+                if revision > last:
+                    keys.clear()
+                is_next = revision > last or (revision == last and keys and event.key not in keys)
+                if not (is_next and progress < revision >= start and asked.covers(event.key)):
+                    return self._misplaced(number, nth, asked, event, last, progress)
+                keys.add(event.key)
+                last = revision
+                self.events += 1
+                self._says_create |= event.is_create is not None
+                if revision not in self._answered:
+                    seen[revision, nth].append(event)
+            if response.is_progress_notify:
+                if response.revision < max(last, progress):
+                    what = f"a progress notification for revision {response.revision} came after "
+                    what += f"an event of {last}" if last > progress else f"one for {progress}"
+                    return Finding("bookmarkable", response.revision, what, (), (number, nth))
+                progress = response.revision
+            if last > newest[0] or progress > newest[0]:
+                newest = (last if last > progress else progress), (number, nth)
+        self.newest, covered = newest, Watched(asked.key, with_prefix=asked.with_prefix)
+        for (revision, nth), events in seen.items():
+            sight = covered, frozenset(map(_effect, events))
+            self.sights[revision].setdefault(sight, (number, nth))
+        return None
+
+    def _misplaced(
+        self, number: int, nth: int, asked: Watched, event: Event, last: int, progress: int
+    ) -> Finding:
+        """Why an event cannot come in this response."""
+        revision = event.revision
+        so_far = islice(self._report.watch(number)[1], nth)
+        told = (other for response in so_far for other in response.events or ())
+        if not asked.covers(event.key):
+            promise, how = "filter", f"came to a watch of {quoted(asked.key)}"
+        elif sum((other.key, other.revision) == (event.key, revision) for other in told) > 1:
+            promise, how = "unique", "came twice"
+        elif revision < last:
+            promise, how = "ordered", f"came after an event of revision {last}"
+        elif revision < max(asked.revision, 2):
+            promise, how = "resumable", f"came to a watch from revision {asked.revision}"
+        elif revision == last:
+            promise, how = "atomic", "came in a later response than the rest of that revision"
+        else:
+            promise, how = "bookmarkable", f"came after a progress notification for {progress}"
+        what = f"{change(*_effect(event))} of revision {revision} {how}"
+        return Finding(promise, revision, what, (), (number, nth), event.key)
+
+    def _compare(self, number: int, log: Log) -> Finding | None:
+        asked, responses = self._report.watch(number)
+        due = max(asked.revision, 0)  # the next revision to be told of; 0 where any may be
+        for nth, response in enumerate(responses, 1):
+            self._tick()
+            for revision, events in groupby(response.events or (), _REVISION):
+                if 0 < due < revision and (missed := _next_change(asked, log, due, revision)):
+                    got = f"{change(*_effect(next(events)))} of revision {revision}"
+                    promise = "resumable" if due == asked.revision else "reliable"
+                    return _missed(promise, asked, *missed, got, (number, nth))
+                if revision >= len(log):
+                    return None
+                if wrong := self._differs(asked, revision, events, log[revision]):
+                    return Finding(wrong[0], revision, wrong[1], (), (number, nth), *wrong[2:])
+                due = revision + 1
+            if response.is_progress_notify:
+                if due and (missed := _next_change(asked, log, due, response.revision + 1)):
+                    got = f"a progress notification for revision {response.revision}"
+                    return _missed("reliable", asked, *missed, got, (number, nth))
+                due = max(due, response.revision + 1)
+        return None
+
+    def _differs(
+        self, asked: Watched, revision: int, events: Iterable[Event], changes: tuple[Change, ...]
+    ) -> _Wrong | None:
+        """How the events of a revision differ from its changes, whatever their order."""
+        left = {one.key: one for one in changes}
+        for event in events:
+            key, one = event.key, left.pop(event.key, None)
+            value = event.value if event.type == PUT else None
+            if one is None or (
+                (one.new and one.new.value) != value and one.effect != _effect(event)
+            ):
+                expected = change(*one.effect) if one else f"no change of {quoted(key)}"
+                what = f"an event of revision {revision} never happened"
+                return "reliable", what, key, expected, change(*_effect(event))
+            # A compaction may have taken the previous value away, so it may be missing.
+            if event.prev_value and not agrees(one.old, event.prev_value):
+                what = f"the value of {quoted(key)} before revision {revision} is wrong"
+                return "prev-value", what, key, held(one.old), held(event.prev_value)
+            if self._says_create and bool(event.is_create) != (one.old is None):
+                what = f"{change(*one.effect)} of revision {revision} has the wrong IsCreate"
+                said = ("true", "false") if one.old is None else ("false", "true")
+                return "is-create", what, key, *said
+        for key in left:
+            if asked.covers(key):
+                what = f"a part of revision {revision} is missing"
+                return "atomic", what, key, change(*left[key].effect), "no such event"
+        return None
+
+
+def _next_change(asked: Watched, log: Log, first: int, end: int) -> tuple[int, Change] | None:
+    """The first change of a watch's keys from one revision up to another, with its revision."""
+    changes = ((at, one) for at in range(first, min(end, len(log))) for one in log[at])
+    return next(((at, one) for at, one in changes if asked.covers(one.key)), None)
+
+
+def _missed(
+    promise: str, asked: Watched, revision: int, one: Change, got: str, watch: tuple[int, int]
+) -> Finding:
+    what = f"the watch missed revision {revision}"
+    is_sure = (asked.with_prefix and not asked.key) or None  # every revision changes some key
+    return Finding(promise, revision, what, (), watch, one.key, change(*one.effect), got, is_sure)
+
+
+def _effect(event: Event) -> Effect:
+    return event.key, hashed(event.value) if event.type == PUT else None
