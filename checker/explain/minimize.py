@@ -20,6 +20,7 @@ from itertools import islice
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.encode.string_abstraction import live, without_dark
 from weaklink.checker.encode.tasks import Task, forget
@@ -401,7 +402,7 @@ class Trials:
             left = self._after(moment, ats)
             starts = self._starts.among(left, moment)
             if starts:
-                return self._idle(Core(left, starts, is_cut=True))
+                return self._idle(Core(left, starts, is_cut=True, moment=moment))
         return self._idle(Core(self._after(-1, ats), [self._model.initial()]))
 
     def _after(self, moment: int, chosen: Collection[int]) -> list[Task]:
@@ -419,8 +420,7 @@ class Trials:
     def _idle(self, core: Core) -> Core:
         if len(core.tasks) > MOST_IDLE:
             return core
-        tasks = without_idle(self._model, core.tasks, core.starts)
-        return Core(tasks, core.starts, core.is_cut)
+        return replace(core, tasks=without_idle(self._model, core.tasks, core.starts))
 
     def _is_invalid(self, core: Core) -> bool:
         """Whether a core is known to have no order from any of its states."""

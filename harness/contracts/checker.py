@@ -35,7 +35,8 @@ class Edge(Struct, frozen=True):
     """One operation must come before another, and why.
 
     Operations are named by the index of their invocation. `kind`: rt (real time), wr (reads-from),
-    ww (version order), rw (overwritten), or other words where a model has them.
+    ww (version order), rw (overwritten); of what is no register taken, seen, order and unseen; or
+    other words where a model has them.
     """
 
     source: int
@@ -104,10 +105,10 @@ class Anomaly(Struct, frozen=True):
     `kind` is the kind of violation, as the algorithm that found it calls it. `verified` says
     whether the core was judged once more, alone, and found to contradict itself (None: nobody
     did): with its chains (`folded`), with operations that may as well not have happened
-    (`forgotten`: what they were answered is not needed), and from any of the states that the core
-    may begin in (`starts`, in words; empty: from the very beginning). `more` is how many operations
-    belong to the contradiction besides `core`, where they are too many to list. `attempts` are the
-    longest partial orders of the core, each with why it stops.
+    (`forgotten`; without `starts`, their answers do not matter), and from any of the states that
+    the core may begin in (`starts`, in words; empty: from the very beginning). `more` is how many
+    operations belong to the contradiction besides `core`, where they are too many to list.
+    `attempts` are the longest partial orders of the core, each with why it stops.
     """
 
     sentence: str
