@@ -49,6 +49,7 @@ STALENESS = "bounded-staleness"  # how far behind reads are
 ETCD = "etcd"  # what a report of its robustness tests is judged by
 JEPSEN = "jepsen:"  # before the name of a workload that is also a model's
 MOST = 3  # anomalies that are shown with their operations; the first line says how many there are
+RAISE = "raise --time-limit", "raise --memory-limit"  # the advice for a check that reached one
 _EXITS = {VALID: EXIT_OK, INVALID: EXIT_WRONG, UNKNOWN: EXIT_UNKNOWN}
 
 
@@ -272,13 +273,13 @@ def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, j
 def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) -> int:
     """Judge a report of etcd's robustness tests, and say so; the exit code."""
     from weaklink.checker.etcd.replay import judge, places
-    from weaklink.checker.search.budget import default_budget
+    from weaklink.checker.search.budget import advised, default_budget
 
     begun = time.perf_counter()
     try:
         with opened(Path(name)) as report:
             started = time.perf_counter()
-            result = judge(report, default_budget(time_limit, memory_limit))
+            result = advised(judge(report, default_budget(time_limit, memory_limit)), *RAISE)
     except UserError as error:
         say(str(error), err=True)
         if json:
@@ -434,7 +435,7 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
             return Result(UNKNOWN, f"the model broke: {why}"), ""
     if result.verdict == VALID and not _has_ok(history):
         result = Result(UNKNOWN, "too little observed: no operation was ok")
-    return advised(result, "raise --time-limit", "raise --memory-limit"), checker.name
+    return advised(result, *RAISE), checker.name
 
 
 def _has_ok(history: History) -> bool:
