@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.first_value import ELEMENTS, VALUES, Filled
+from weaklink.checker.first_value import TAKE_ONE, holding
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models import MODELS
 from weaklink.checker.search.budget import (
@@ -142,11 +142,12 @@ def _bundled(name: str, more: str) -> Any:
         argument = json.loads(more)
     except ValueError:
         argument = more
-    is_filled = name in VALUES or name in ELEMENTS
-    if not is_filled and not signature(MODELS[name]).parameters:
+    if name == "kv-append" and not isinstance(argument, str):  # such as digits
+        argument = more
+    if name not in TAKE_ONE and not signature(MODELS[name]).parameters:
         raise UserError(f"model {name!r} takes no argument, not {more!r}")
     try:
-        return Filled(MODELS[name](), argument) if is_filled else MODELS[name](argument)
+        return holding(name, argument) if name in TAKE_ONE else MODELS[name](argument)
     except (TypeError, ValueError, AttributeError) as error:
         raise UserError(f"model {name!r} does not take {more!r}: {error}") from error
 

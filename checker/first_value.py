@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any
 
+from msgspec import UNSET
+
 from weaklink.checker.explain import wording
-from weaklink.checker.model import READS, UNKNOWN, freeze, unfit
-from weaklink.harness.contracts.checker import Anomaly
+from weaklink.checker.linearizable import Linearizable
+from weaklink.checker.model import READS, UNKNOWN, freeze, tag, unfit
+from weaklink.checker.models import MODELS
+from weaklink.harness.contracts.checker import VALID, Anomaly, Budget
 from weaklink.harness.history import History
-from weaklink.harness.op import OK
+from weaklink.harness.op import OK, Op
 
 # Models whose class takes the first value; and for the others, the operation that puts it in.
 REGISTERS = ("register", "cas-register", "versioned-register", "multi-register", "kv", "multi-kv")
@@ -22,8 +26,7 @@ ELEMENTS = {
     "priority-queue": "insert",
 }
 TAKE_ONE = (*REGISTERS, *VALUES, *ELEMENTS)
-
-_SETTLE = READS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
+MANY = ("multi-register", "multi-kv")  # these also take a map with a value for each key
 
 
 class Filled:
@@ -50,21 +53,61 @@ class Filled:
         return self._first
 
 
-def hints(history: History, model: str, anomalies: Sequence[Anomaly]) -> list[str]:
-    """How to give a first value, where that may be all that is wrong: the first operation that
-    looked at a key is blamed, it saw something, and nothing had been written over it."""
-    if model not in TAKE_ONE or not anomalies:
+def holding(name: str, value: Any) -> Any:
+    """The model of TAKE_ONE with this first value. Raises ValueError for what it cannot hold."""
+    return MODELS[name](value) if name in REGISTERS else Filled(MODELS[name](), value)
+
+
+def hints(history: History, model: str, anomalies: Sequence[Anomaly], budget: Budget) -> list[str]:
+    """How to give a first value, where one would explain the history up to its first anomaly."""
+    name, _, given = model.partition(":")
+    if name not in TAKE_ONE or not anomalies or not 0 <= anomalies[0].at < len(history.ops):
         return []
-    ops, at = history.ops, anomalies[0].at
-    if not 0 <= at < len(ops) or history.partner[at] < 0 or ops[history.partner[at]].type != OK:
+    op, end = history.ops[anomalies[0].at], history.partner[anomalies[0].at]
+    if given:
+        is_by_key = name in REGISTERS and name not in MANY and f'"{op.key}":' in given
+        return ["for a first value of each key, use --model multi-kv"] if is_by_key else []
+    if end < 0 or history.ops[end].type != OK:
         return []
-    op, seen = ops[at], ops[history.partner[at]].value
-    before = (ops[i] for i in reversed(range(at)))
-    if any(done.type == OK and done.key == op.key and done.f in _SETTLE for done in before):
+    prefix = History([history.ops[i] for i in range(end + 1)], timed=history.timed)
+    first = _guess(prefix, name, op, history.ops[end].value)
+    try:
+        checker = Linearizable(holding(name, first), explain=False, foreign=True)
+    except ValueError:
         return []
-    if seen in (None, [], "") or (model == "counter" and seen == 0):
+    if first is None or checker.check(prefix, budget).verdict != VALID:
         return []
-    if model in ("register", "cas-register", "kv") and op.f in (*READS, "cas"):
-        first = wording.value(seen[0] if op.f == "cas" else seen)
-        return [f"if the value was {first} at first, give it with --initial"]
-    return [f"if the {model} had a first value, give it with --initial"]
+    if name in REGISTERS and name not in MANY:
+        return [f"if the value was {wording.value(first)} at first, give it with --initial"]
+    return [f"if the {name} did not start empty, give its first value with --initial"]
+
+
+def _guess(prefix: History, name: str, op: Op, seen: Any) -> Any:
+    """The part of what `op` saw that no operation accounts for; None where there is none."""
+    if name in MANY:
+        keys = op.key is not UNSET and op.f != "txn"
+        parts = [(op.f, op.key, seen)] if keys else seen if op.f == "txn" else ()
+        reads = {str(key): it for f, key, it in reversed(parts or ()) if f in (*READS, "r")}
+        return seen if op.f in READS and not keys else reads
+    if op.f == "cas":
+        return None if name == "versioned-register" else op.value[0]
+    aliases = getattr(MODELS[name], "aliases", {})
+    put = ELEMENTS.get(name, "append" if name == "kv-append" else "increment")
+    calls = [
+        call
+        for call in prefix.calls
+        if call.invoke.key == op.key and aliases.get(call.invoke.f, call.invoke.f) == put
+    ]
+    if name in ELEMENTS:
+        values = {tag(freeze(call.invoke.value)) for call in calls}
+        shown = (seen or []) if op.f in READS else [op.value if seen is True else seen]
+        shown = shown if isinstance(shown, list) else []
+        return [it for it in shown if it is not None and tag(freeze(it)) not in values] or None
+    done = [c.invoke.value for c in calls if c.completion and c.completion.type == OK]
+    if name == "kv-append":
+        return seen.removesuffix("".join(done)) if isinstance(seen, str) else None
+    if (calls or name == "counter") and type(seen) is int:
+        return seen - sum(done) if seen >= sum(done) else None
+    if name == "versioned-register":
+        return seen[0] if op.f in READS and seen else None
+    return seen if op.f in READS and name != "counter" else None

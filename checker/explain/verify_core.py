@@ -39,7 +39,7 @@ def has_no_order(
 class _Search:
     def __init__(self, model: Any, tasks: Sequence[Task], optional: Collection[int]) -> None:
         self._model = model
-        self._tasks = tasks
+        self._tasks = tasks = sorted(tasks, key=lambda task: task.call)
         must = [task.must and task.at not in optional for task in tasks]
         self._must = sum(1 << i for i, is_must in enumerate(must) if is_must)
         # What must be done before task i, since it had returned before that was called, and what
@@ -73,9 +73,15 @@ class _Search:
 
     def _next(self, done: int, state: Any) -> list[tuple[int, Any]]:
         successors = []
-        for i, task in enumerate(self._tasks):
-            if done >> i & 1 or self._before[i] & ~done or self._later[i] & done:
+        left = ~done & ((1 << len(self._tasks)) - 1)
+        while left:
+            i = (left & -left).bit_length() - 1
+            left &= left - 1
+            if self._before[i] & ~done:
+                break  # all that were called later must wait, too
+            if self._later[i] & done:
                 continue
+            task = self._tasks[i]
             after = self._model.step(state, task.f, task.value, task.result)
             if after is not None:
                 successors.append((done | 1 << i, after))

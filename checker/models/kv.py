@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple
 
@@ -81,7 +82,7 @@ class Kv(CasRegister):
     - `increment` by an amount, answered the new number, or null: none counts as 0.
 
     A key is judged as the plainest thing that has its operations: a register, a list or a counter,
-    which is fast (see `fitting`). A refused compare-and-set is as a register's.
+    which is fast (see `of`). A refused compare-and-set is as a register's.
     """
 
     name = "kv"
@@ -90,15 +91,17 @@ class Kv(CasRegister):
     amounts = frozenset({"increment"})
     _counter = Counter()
 
-    def of(self, fs: Iterable[str]) -> Any:
-        """The plainest model for a key on which only these operations were done."""
-        asked = set(fs)
-        if self._initial is None:
-            if asked <= CasRegister.fs | {"refused"}:
-                return CasRegister()
-            for model in (AppendList, Counter):
-                if asked <= model.fs:
-                    return model()
+    def of(self, fs: set[str], heads: Iterable[tuple[str, Any, Any]]) -> Any:
+        """The plainest model that gives these operations the same verdict. To a list and a counter
+        null is the same as [] and 0, so they do not fit where that makes a difference."""
+        if self._initial is not None:
+            return self
+        if fs <= CasRegister.fs | {"refused"}:
+            return CasRegister()
+        if fs <= AppendList.fs and all(f != "read" or seen != () for f, _, seen in heads):
+            return AppendList()
+        if fs <= Counter.fs and all(seen != 0 if f == "read" else n > 0 for f, n, seen in heads):
+            return Counter()
         return self
 
     def unfit(self, f: str, value: Any, result: Any) -> str | None:
@@ -189,6 +192,7 @@ class Many:
         self.single = None if start else single  # of a key by itself
         self.fs = frozenset({*single.fs, "txn"})
         self.aliases: Mapping[str, str] = single.aliases
+        self.amounts: frozenset[str] = getattr(single, "amounts", frozenset())
         self._words = {**single.aliases, **SHORT}
         self._first = single.initial()
         self._start = dict(start or {})
@@ -276,12 +280,13 @@ class Many:
     def _txn(self, outer: Any, asked: Any, answer: Any) -> list[Part]:
         is_told = answer is not UNKNOWN and answer is not None
         answers = answer if is_told else asked
+        repeats = getattr(self, "repeats", ())
         return [
             Part(
                 tag(key if outer is None else (outer, key)),
                 self._words.get(f, f),
                 argument,
-                seen if is_told else UNKNOWN,
+                seen if is_told and f not in repeats else UNKNOWN,
             )
             for (f, key, argument), (_, _, seen) in zip(asked, answers, strict=True)
         ]
@@ -298,29 +303,22 @@ class MultiRegister(Many):
 
 
 class MultiKv(Many):
-    """A store with many keys as one object: each is as in the model kv, but that a read of what was
-    never written, or was deleted, is answered null, whatever else is done with that key. `initial`
-    is as in MultiRegister."""
+    """A store with many keys as one object: each is as in the model kv. `initial` is as in
+    MultiRegister."""
 
     name: ClassVar = "multi-kv"
 
     def __init__(self, initial: Any = None) -> None:
-        super().__init__(*_starting(_Value, initial))
-
-
-class _Value(Kv):
-    """One key of a store, of which nobody knows beforehand that it is a list or a counter."""
-
-    def of(self, fs: Iterable[str]) -> Any:
-        """A register where only its operations are asked for."""
-        return super().of(fs) if set(fs) <= CasRegister.fs | {"refused"} else self
+        super().__init__(*_starting(Kv, initial))
 
 
 def _starting(single: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:
     """The model of one key, and the states of keys that have a first value of their own."""
     if not isinstance(initial, Mapping):
         return single(initial), {}
-    return single(), {tag(freeze(key)): (freeze(value),) for key, value in initial.items()}
+    # In JSON the keys of a map are text, also where the history has numbers.
+    numbers = {int(key): it for key, it in initial.items() if re.fullmatch(r"-?\d+", str(key))}
+    return single(), {tag(freeze(key)): (freeze(it),) for key, it in {**numbers, **initial}.items()}
 
 
 def _is_txn(value: Any) -> bool:

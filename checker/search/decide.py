@@ -52,8 +52,7 @@ def decide(
     it."""
     progress = progress or Progress()
     tasks = columns(tasks)
-    if hasattr(model, "of"):
-        model = fitting(model, tasks.fs())
+    model = fitting(model, tasks.classes)
     fit = registry.find(model, tasks)
     if fit is not None:
         end = yield from fit.judge.first_violation(model, tasks)

@@ -220,9 +220,13 @@ def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:
     if unwritten and not asked.over_lists and not asked.first:
         keys = asked.key[unwritten]
         nulls = ~asked.is_write & (asked.value == 0) & (asked.outcome[asked.txn] == TYPES.index(OK))
-        if not np.isin(keys, asked.key[nulls]).any():
-            first = wording.value(asked.told(unwritten[0]))
-            hints.append(f"if registers held {first} at first, give it with --initial")
+        seen = {(asked.key[read], wording.value(asked.told(read))) for read in unwritten}
+        over = asked.is_write & (asked.ret[asked.txn] < asked.call[asked.txn[unwritten[0]]])
+        is_refuted = keys[0] in asked.key[over] or np.isin(keys, asked.key[nulls]).any()
+        if len(seen) == len(set(keys)) and not is_refuted:
+            first, *others = {value for _, value in seen}
+            what = "had first values, give them" if others else f"held {first} at first, give it"
+            hints.append(f"if registers {what} with --initial")
     if any(flaw.name == "internal" for flaw in flaws):
         hints.append("if transactions need not see their own writes, say --allow internal")
     return {"hints": hints} if hints else {}

@@ -129,6 +129,10 @@ class _Reader:
             shown = lists(parts, reads, self.before, after)
             self.flaws += shown.flaws
             lines = self._whole(shown)
+            for read in np.setdiff1d(reads, shown.reads).tolist():  # it may still show a phantom
+                at = np.arange(parts.size[read] + 1).clip(max=parts.size[read] - 1)
+                same, values = np.full(len(at), read), parts.elements[parts.value[read] + at]
+                self._writes(same, self._versions(same, values), at)
             reads, size = shown.reads, shown.size
             last = parts.elements[parts.value[reads] + size - 1] if len(parts.elements) else 0
             rows = self._last(reads, np.where(size > 0, last, 0))
@@ -343,9 +347,11 @@ def lists(parts: Parts, reads: Column, before: Column, after: Column) -> Lists:
         end = int(first[j] + size[j])
         if size[j] >= len(own) and parts.elements[end - len(own) : end].tolist() == own[::-1]:
             size[j] -= len(own)
-        else:  # without any of its own elements, it still shows what others had done
+        else:  # it still shows what others had done, unless they came after its own elements
             flaws.append(Flaw("internal", int(reads[j]), other=int(before[reads[j]])))
-            is_good[j] = set(own).isdisjoint(parts.elements[first[j] : end].tolist())
+            is_own = np.isin(parts.elements[first[j] : end], own)
+            size[j] -= is_own.sum()
+            is_good[j] = not is_own[: size[j]].any()
     reads, size, first = reads[is_good], size[is_good], first[is_good]
     for j in np.flatnonzero((after[reads] >= 0) & (size > 1)).tolist():
         element = parts.value[after[reads[j]]]

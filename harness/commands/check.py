@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.clock import SECOND
 from weaklink.harness.commands import words
 from weaklink.harness.commands.crew import cores
 from weaklink.harness.commands.load import duration_of, run_folder
@@ -316,6 +317,7 @@ class _Judged(Struct):
 
 def _check_file(file: str, how: Terms) -> _Judged:
     from weaklink.checker.first_value import hints
+    from weaklink.checker.search.budget import default_budget
     from weaklink.harness.readers.foreign import load
 
     begun = time.perf_counter()
@@ -336,7 +338,8 @@ def _check_file(file: str, how: Terms) -> _Judged:
         (checker, first), *others = said.items()
         said = dict(others)
         result = replace(first, data={"statement": f"{checker} {INVALID}"})
-    hinted = result.data.get("hints") or hints(history, how.model, result.anomalies)
+    brief = default_budget(SECOND, how.memory_limit)
+    hinted = result.data.get("hints") or hints(history, how.model, result.anomalies, brief)
     has_data = checker != "linearizable" or result.verdict == UNKNOWN
     checked = Checked(
         file,

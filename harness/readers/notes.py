@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from msgspec import UNSET
@@ -57,36 +57,52 @@ def repeats_amounts(history: History, amounts: Collection[str]) -> bool | None:
     """Whether operations of these names, which add, are answered with the amount that was added, as
     Jepsen's are, and not with the new number. None where nothing tells: all may be both, as in 1
     and 1, and nobody read a number that only one of them can come to."""
-    if not amounts or (history.sheet is not None and not set(amounts) & set(history.sheet.fs)):
+    if not amounts or (history.sheet is not None and not {*amounts, "txn"} & {*history.sheet.fs}):
         return False
-    ops, partner = history.ops, history.partner
-    seen: dict[int, Any] = {}  # by the line of the call
+    seen: list[tuple[int, Any]] = []  # with the line of the call
     ended = 0  # the line of the last answer that repeats its amount
     answers: list[Any] = [0]
     unsure: list[Any] = []
-    for i in history.invoked:
-        op, done = ops[i], ops[partner[i]] if partner[i] >= 0 else None
-        if done is None or done.type == INFO:
-            unsure += [op.value] if op.f in amounts else []
-        elif done.type == OK and op.f not in amounts:
-            seen[i] = done.value
-        elif done.type == OK and done.value not in (None, op.value):
+    for i, type_, f, value, answer in _parts(history):
+        if f not in amounts:
+            seen += [(i, answer)] if type_ == OK else []
+        elif type_ == INFO or answer is None:  # which says nothing either way
+            unsure.append(value)
+        elif answer != value:
             return False
-        elif done.type == OK and done.value is None:  # which says nothing either way
-            unsure.append(op.value)
-        elif done.type == OK:
-            answers.append(op.value)
-            ended = partner[i]
+        else:
+            answers.append(value)
+            ended = history.partner[i]
     if len(answers) == 1:
         return False
-    numbers = [number for number in seen.values() if _is_number(number)]
+    numbers = [number for _, number in seen if _is_number(number)]
     if len(answers) == 2:  # one answer: no two can clash, so any later read of another number tells
-        return True if any(i > ended and (n or 0) != answers[1] for i, n in seen.items()) else None
+        return True if any(i > ended and (n or 0) != answers[1] for i, n in seen) else None
     if not unsure:
         return True if any(number not in answers for number in numbers) else None
     least = min(answers) + sum(value for value in unsure if _is_number(value) and value < 0)
     most = max(answers) + sum(value for value in unsure if _is_number(value) and value > 0)
     return True if any(not least <= number <= most for number in numbers) else None
+
+
+def _parts(history: History) -> Iterator[tuple[int, str, str, Any, Any]]:
+    """What each operation did to one key: the line of its call, its outcome, f, value and answer.
+    A transaction, or a map of keys, has several such parts."""
+    ops, partner = history.ops, history.partner
+    for i in history.invoked:
+        op = ops[i]
+        done = ops[partner[i]] if partner[i] >= 0 else None
+        type_, answer = (INFO, None) if done is None else (done.type, done.value)
+        if type_ == FAIL:
+            continue
+        if op.f == "txn" and op.value:
+            told = answer if type_ == OK and answer else [[None] * 3] * len(op.value)
+            yield from ((i, type_, a[0], a[2], b[2]) for a, b in zip(op.value, told, strict=True))
+        elif op.key is UNSET and isinstance(keys := op.value or answer, dict):
+            asked, told = (each if isinstance(each, dict) else {} for each in (op.value, answer))
+            yield from ((i, type_, op.f, asked.get(key), told.get(key)) for key in keys)
+        else:
+            yield i, type_, op.f, op.value, answer
 
 
 def _is_number(value: Any) -> bool:

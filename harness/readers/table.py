@@ -5,6 +5,7 @@ Where a table leaves room for doubt, it is read in the way that accuses nobody, 
 
 from __future__ import annotations
 
+import ast
 import csv
 import io
 import re
@@ -13,7 +14,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import pairwise
 from typing import Any
+from warnings import catch_warnings, simplefilter
 
 import msgspec
 from msgspec import Struct
@@ -28,28 +31,34 @@ _TYPES = {
     word: type_
     for type_, words in {
         INVOKE: "invoke call start begin",
-        OK: "ok success true unset",
+        OK: "ok success true t unset",
         FAIL: "fail",
-        INFO: "info unknown timeout error failed failure false",  # it may have happened
+        INFO: "info unknown timeout error failed failure false f",  # it may have happened
     }.items()
     for word in words.split()
 }
 _READS = frozenset({"read", "get", "dequeue", "pop", "extract-min", "generate"})
 _WITHOUT_VALUE = _READS | {"acquire", "release", "delete"}
-_WORDS = dict.fromkeys(("", "nil", "None", "NULL", "\\N")) | {"True": True, "False": False}
+_NULLS = r",null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
+_BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
+_WORDS = dict.fromkeys(_NULLS.split(",")) | _BOOLEANS
+_YES = {"true": True, "t": True, "false": False, "f": False}
 _NUMBER = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
-_FRACTION = re.compile(r"(?<=:\d\d)[.,](\d+)")
+_FRACTION = re.compile(r"(?:(?<=:\d\d)|(?<=\d{6}))[.,](\d+)")
+_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT = re.compile(r"_(s|ms|us|ns)$")
 _OUTPUT = "--columns output=NAME"
 _SINCE_1970 = 10**17  # ns: later than 1973, which no test lasts
 
 
 class Record(Struct, frozen=True):
-    """A row of a table: its line, how errors name it, and its cells by column."""
+    """A row of a table: its line, how errors name it, and its cells by column. `texts` has
+    those with blanks at their ends once more, as they were written."""
 
     line: int
     place: str
     cells: dict[str, Any]
+    texts: dict[str, str] = {}
 
 
 class Table(Struct, frozen=True):
@@ -74,14 +83,17 @@ def is_csv(text: str) -> bool:
 
 def read_csv(text: str, source: str) -> Table:
     """The rows below a line of names. Raises HistoryError."""
-    mark = _delimiter(text.lstrip().partition("\n")[0])
+    first = text.lstrip().partition("\n")[0]
+    mark = _delimiter(first)
+    is_padded = f"{mark} " in first or f" {mark}" in first  # else a blank belongs to its value
     csv.field_size_limit(max(len(text), csv.field_size_limit()))  # a read of a whole set is long
     lines = io.StringIO(text, newline="")
-    reader = csv.reader(lines, delimiter=mark, skipinitialspace=True, strict=True)
+    reader = csv.reader(lines, delimiter=mark, skipinitialspace=is_padded, strict=True)
     names: list[str] = []
     records, line = [], 1
     try:
-        for cells in ([cell.strip() for cell in row] for row in reader):
+        for row in reader:
+            cells = [cell.strip() for cell in row]
             if mark == ";":  # where the comma is the decimal point
                 cells = [re.sub(r"^(-?\d+),(\d+)$", r"\1.\2", cell) for cell in cells]
             if any(cells) and not names:
@@ -92,7 +104,9 @@ def read_csv(text: str, source: str) -> Table:
                 if len(cells) != len(names):
                     raise csv.Error(f"{len(cells)} cells, but {len(names)} columns")
                 named = {name: cell for name, cell in zip(names, cells, strict=True) if name}
-                records.append(Record(line, f"{source}:{line}", named))
+                raw = zip(names, cells if is_padded else row, cells, strict=True)
+                texts = {name: text for name, text, cell in raw if text != cell}
+                records.append(Record(line, f"{source}:{line}", named, texts))
             line = reader.line_num + 1
     except csv.Error as error:
         raise HistoryError(f"{source}:{line}: {error}") from None
@@ -115,7 +129,8 @@ class _Reader:
         self.table, self.names = table, names
         self.notes = list(table.notes)
         self.all = list({name: None for record in table.records for name in record.cells})
-        self.column = self._columns()
+        self.column: dict[str, str] = {}
+        self._find_columns()
         taken = {*self.column.values(), *names.groups["only"], *names.groups["skip"]}
         own = ("span.", "service.", "telemetry.") if table.of_spans else ()
         self.unused = [name for name in self.all if name not in taken and not name.startswith(own)]
@@ -132,9 +147,8 @@ class _Reader:
         times = self._times(records, ("time",) if are_events else ("start", "end"))
         processes = self._processes(records)
         order = list(range(len(records)))
-        if times[0][0] is not None:  # the file's order settles ties; it may have the newest first
-            order = order[::-1] if times[0][0] > times[-1][0] else order
-            order.sort(key=lambda i: (times[i][0], times[i][-1] or times[i][0]))
+        if times[0][0] is not None:
+            order = self._in_order(records, processes, [(t[0], t[-1] or t[0]) for t in times])
         read = self._events if are_events else self._operations
         rows = read((records[i], processes[i], times[i]) for i in order)
         self._ask_for_values(rows)
@@ -144,15 +158,41 @@ class _Reader:
             self.notes.append(f"operations that may or may not have taken effect: {unknown:,}")
         return rows if are_events else sorted(rows, key=lambda row: row[1]["time"])
 
+    def _in_order(
+        self, records: Sequence[Record], processes: Sequence[int], times: Sequence[tuple[int, int]]
+    ) -> list[int]:
+        """The places of the rows by their times. The file's order settles a process's ties, and it
+        may have the newest first. Raises HistoryError for such a tie in a file without an order."""
+        last: dict[int, int] = {}
+        rises, falls = False, False
+        for process, (start, _) in zip(processes, times, strict=True):
+            rises |= last.get(process, start) < start
+            falls |= last.get(process, start) > start
+            last[process] = start
+        if not rises and not falls:
+            falls = times[0] != times[-1] and all(a >= b for a, b in pairwise(times))
+        order = sorted(
+            range(len(times))[:: -1 if falls and not rises else 1], key=times.__getitem__
+        )
+        seen: dict[tuple[int, int, int], int] = {}
+        for i in order if rises and falls and "start" in self.column else ():
+            other = seen.setdefault((processes[i], *times[i]), i)
+            if other != i and times[i][0] == times[i][1]:
+                raise HistoryError(
+                    f"{records[i].place}: was this before or after line {records[other].line}? "
+                    "Sort the rows by time, or leave out the process with --columns process="
+                )
+        return order
+
     # Which columns, and which rows.
 
-    def _columns(self) -> dict[str, str]:
+    def _find_columns(self) -> None:
         given = {field: name for field, name in self.names.given.items() if field in USUAL}
         for name in (*given.values(), *self.names.groups["only"], *self.names.groups["skip"]):
             if name and name not in self.all:
                 raise self._error(f"there is no {name!r}")
         free = {_plain_name(name): name for name in self.all if name not in given.values()}
-        column = {}
+        column = self.column
         for field, usual in USUAL.items():
             found = [name for name in usual if name in free and self._fits(field, free[name])]
             if given.get(field) or (found and field not in given):
@@ -165,14 +205,18 @@ class _Reader:
                 raise self._error(f"which is `{field}`? Say so with --columns {field}=NAME")
         if "start" in column:
             column.pop("time", None)
-        return column
 
     def _fits(self, field: str, name: str) -> bool:
         """Whether a column may hold this field: a `result` is an outcome, or what was returned."""
         if field != "type" or _plain_name(name) != "result":
             return True
-        cells = (record.cells.get(name) for record in self.table.records)
-        return all(_is_empty(cell) or self._meaning(cell) for cell in cells)
+        results = [(self._f(record), record.cells.get(name)) for record in self.table.records]
+        if any(f == "contains" and isinstance(_yes_or_no(cell), bool) for f, cell in results):
+            return False
+        reads = [cell for f, cell in results if f in _READS]
+        if reads and all(map(_is_null, reads)):  # they found nothing
+            return False
+        return all(_is_null(cell) or self._meaning(cell) for _, cell in results)
 
     def _wanted(self) -> list[Record]:
         """The rows that are operations. A note counts the others."""
@@ -190,14 +234,16 @@ class _Reader:
         return records
 
     def _related(self, spans: Sequence[Record]) -> list[Record]:
-        """The spans whose name comes with a key or value somewhere, or was given a meaning. Case
-        counts: an HTTP library's `GET` is no `get`."""
+        """The spans whose name comes with a key or value somewhere, or was given a meaning. An HTTP
+        library's `GET` is no `get`."""
         named = [(str(self._cell(span, "f")), span) for span in spans if self._has(span, "f")]
         fields = "key", "value", "output"
         ours = {name for name, span in named if any(self._has(span, each) for each in fields)}
         ours |= {name for name, _ in named if self.names.meaning("f", name)}
         if "key" not in self.column:
-            ours |= _WITHOUT_VALUE if ours else {name for name, _ in named}
+            every = {name for name, _ in named}
+            bare = {name for name in every - {"GET", "DELETE"} if name.lower() in _WITHOUT_VALUE}
+            ours |= bare if ours else every
         return [span for name, span in named if name in ours]
 
     def _error(self, what: str) -> HistoryError:
@@ -246,6 +292,7 @@ class _Reader:
                 row = calls[process] = self._call(record)
             elif process in calls:
                 row = self._answer(record, calls.pop(process), type_)
+                row |= self._where(record)
             else:
                 raise HistoryError(
                     f"{record.place}: an answer without a call. If each row is a whole operation, "
@@ -262,15 +309,21 @@ class _Reader:
             value = None
         elif f == "cas" and "old" in self.column:
             value = [self._value(record, "old"), value]
-        call = {"type": INVOKE, "f": f, "value": value}
-        if self._has(record, "node"):
-            call["node"] = str(self._cell(record, "node"))
-        if self._has(record, "key"):
-            key = str(self._cell(record, "key"))
-            call["key"] = int(key) if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", key) else key
-        elif "key" in self.column and f != "txn" and self._has_keys():
+        call = {"type": INVOKE, "f": f, "value": value, **self._where(record)}
+        if "key" not in call and "key" in self.column and f != "txn" and self._has_keys():
             raise HistoryError(f"{record.place}: no {self.column['key']}, though others have one")
         return call
+
+    def _where(self, record: Record) -> dict[str, Any]:
+        """The node and the key, as far as a row has them."""
+        where: dict[str, Any] = {
+            field: str(self._cell(record, field))
+            for field in ("node", "key")
+            if self._has(record, field)
+        }
+        if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", where.get("key", "")):
+            where["key"] = int(where["key"])
+        return where
 
     def _has_keys(self) -> bool:
         if not any(self._has(record, "key") for record in self.table.records):
@@ -280,13 +333,15 @@ class _Reader:
     def _answer(self, record: Record, call: dict[str, Any], type_: str) -> dict[str, Any]:
         f = self._f(record) or call["f"]
         answer = call | {"type": type_, "f": f}
-        if self._has(record, "error"):
+        if self._has_error(record):
             answer["error"] = self._cell(record, "error")
         if type_ != OK:
             return answer
         value, output = self._value(record, "value"), self._value(record, "output")
-        if f == "cas" and isinstance(output, bool):
-            return answer | {"type": OK if output else FAIL}
+        if f == "cas" and isinstance(did := _yes_or_no(output), bool):
+            return answer | {"type": OK if did else FAIL}
+        if f == "contains":
+            output = _yes_or_no(output)
         if f in _READS:
             return answer | {"value": self._seen(record, value, output)}
         if output not in (None, "OK", "ok"):
@@ -310,6 +365,10 @@ class _Reader:
     def _has(self, record: Record, field: str) -> bool:
         return not _is_empty(self._cell(record, field))
 
+    def _has_error(self, record: Record) -> bool:
+        cell = self._cell(record, "error")
+        return not _is_null(cell) and _yes_or_no(cell) not in (False, "0")
+
     def _f(self, record: Record) -> str:
         word = self._cell(record, "f")
         return "" if _is_empty(word) else self.names.meaning("f", word) or str(word).lower()
@@ -319,10 +378,10 @@ class _Reader:
 
     def _type(self, record: Record) -> str:
         word = self._cell(record, "type")
-        if _is_empty(word):
+        if _is_empty(word) or (_is_null(word) and not self._meaning(word)):
             is_named = "type" in self.column
             word = record.cells.get("span.status", "" if is_named else "ok")
-            if self._has(record, "error") and self._meaning(word) == OK:
+            if self._has_error(record) and self._meaning(word) == OK:
                 word = "error"
         type_ = self._meaning(word) if word != "" else INFO
         if not type_:
@@ -336,7 +395,8 @@ class _Reader:
     def _value(self, record: Record, field: str) -> Any:
         cell = self._cell(record, field)
         if "values" in self.names.given:
-            return None if _is_empty(cell) else str(cell)
+            text = record.texts.get(self.column.get(field, ""), cell)
+            return None if _is_empty(text) else str(text)
         try:
             return value_of(cell)
         except RecursionError:
@@ -344,7 +404,7 @@ class _Reader:
 
     def _processes(self, records: Sequence[Record]) -> list[int]:
         if "process" not in self.column:
-            self.notes.append("no operation has a process: each is another's")
+            self.notes.append("no column is the `process`: each operation has its own")
             return list(range(len(records)))
         for record in records:
             if not self._has(record, "process"):
@@ -362,12 +422,18 @@ class _Reader:
             return [[None] for _ in records]
         unit = self._unit(records, fields)
         times = [[self._time(record, field, unit[field]) for field in fields] for record in records]
+        cells = (str(self._cell(record, field)) for record in records for field in fields)
+        if len({bool(_ZONE.search(cell)) for cell in cells if ":" in cell}) > 1:
+            self.notes.append("only some times have a zone: the others are taken to be in UTC")
         first = min(row[0] or 0 for row in times)
         zero = 0 if 0 <= first < _SINCE_1970 else first
         for record, row in zip(records, times, strict=True):
             row[:] = [None if time is None else time - zero for time in row]
             if max(filter(None, row), default=0) >= 2**62:
-                raise HistoryError(f"{record.place}: this time is centuries after the first one")
+                raise HistoryError(
+                    f"{record.place}: this time is centuries after the first one. If the unit is "
+                    "wrong, give it with --columns unit=ns"
+                )
         return times
 
     def _unit(self, records: Sequence[Record], fields: Sequence[str]) -> dict[str, int]:
@@ -378,14 +444,15 @@ class _Reader:
         first = str(self._cell(records[0], fields[0]))
         if not unit and _NUMBER.fullmatch(first):
             dates = (u for u, ns in UNITS.items() if 10**18 <= Decimal(first) * ns < 10**19)
-            unit = next(dates, "s" if "." in first else "ns")
+            cells = (str(self._cell(record, field)) for record in records for field in fields)
+            unit = next(dates, "s" if any("." in c or "e-" in c.lower() for c in cells) else "ns")
             self.notes.append(f"times are taken to be in {unit} (change it with --columns unit=)")
         is_given = "unit" in self.names.given
         return {f: UNITS[m[1] if m and not is_given else unit or "ns"] for f, m in named.items()}
 
     def _time(self, record: Record, field: str, unit: int) -> int | None:
         cell = self._cell(record, field)
-        if field == "end" and (cell is None or str(cell) in _WORDS or cell == "null"):
+        if field == "end" and _is_null(cell):
             return None
         try:
             return nanoseconds(str(cell), unit)
@@ -402,8 +469,14 @@ def value_of(cell: Any) -> Any:
     [1, 1, 1, '007', None, [1, 2.5]]
     """
     if isinstance(cell, str) and not re.fullmatch(r"\d+[eE]\d+", cell):  # which may be a hex id
+        if re.fullmatch(r"\{[\w,.-]*\}", cell):  # an array of PostgreSQL
+            return value_of(re.findall(r"[^{},]+", cell))
         with suppress(*UNREADABLE):
             return value_of(msgspec.json.decode(cell))
+        if cell[:1] in ("[", "("):  # as Python prints it
+            with suppress(*UNREADABLE, SyntaxError, TypeError, MemoryError), catch_warnings():
+                simplefilter("ignore")
+                return value_of(msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell))))
         return _WORDS.get(cell, cell)
     if isinstance(cell, list):
         return [value_of(item) for item in cell]
@@ -446,6 +519,15 @@ def _plain_name(name: str) -> str:
 
 def _is_empty(cell: Any) -> bool:
     return cell is None or cell == ""
+
+
+def _is_null(cell: Any) -> bool:
+    return _WORDS.get(str(cell), cell) is None
+
+
+def _yes_or_no(cell: Any) -> Any:
+    """True or False where a cell says so, also as databases write it; else the cell."""
+    return _YES.get(str(cell).lower(), cell)
 
 
 def _few(texts: Iterable[str], most: int) -> str:

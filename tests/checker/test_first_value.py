@@ -31,6 +31,8 @@ def judged(folder: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
         ("kv", "9", "8", [("increment", 1, 10)]),
         ("multi-kv", '{"x": 9}', "8", [("txn", [["r", "x", None]], [["r", "x", 9]])]),
         ("kv-append", "a", "b", [("append", "b", "b"), ("get", None, "ab")]),
+        ("kv-append", "1", "2", [("get", None, "1")]),
+        ("kv", "0", "1", [("read", None, 0), ("increment", 1, 1)]),
         ("counter", "9", "8", [("add", 1, None), ("read", None, 10)]),
         ("append-list", "[1]", "[3]", [("append", 2, 2), ("read", None, [1, 2])]),
         ("set", "[1]", "[1, 3]", [("add", 2, 2), ("read", None, [2, 1])]),
@@ -43,7 +45,7 @@ def test_a_hint_says_how_to_give_the_first_value(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, right: str, wrong: str, ops: Any
 ) -> None:
     assert judged(tmp_path, ops, "--model", model) == 1
-    assert "give it with --initial" in capsys.readouterr().out
+    assert " with --initial" in capsys.readouterr().out
     assert judged(tmp_path, ops, "--model", model, "--initial", right) == 0
     assert judged(tmp_path, ops, "--model", model, "--initial", wrong) == 1
     assert "--initial" not in capsys.readouterr().out
@@ -62,6 +64,36 @@ def test_no_hint_where_the_first_value_was_overwritten(
 ) -> None:
     assert judged(tmp_path, [("write", 5, 5), ("read", None, 4)], "--model", "register") == 1
     assert "--initial" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("model", "ops"),
+    [
+        ("fifo-queue", [("enqueue", 1, 1), ("enqueue", 2, 2), ("dequeue", None, 2)]),
+        ("stack", [("push", 1, 1), ("pop", None, 9)]),
+        ("append-list", [("append", 1, 1), ("read", None, [1, 9])]),
+        ("set", [("add", 1, 1), ("add", 2, 2), ("read", None, [2])]),
+        ("counter", [("add", 2, None), ("add", 2, None), ("read", None, 2)]),
+        ("kv-append", [("append", "a", "a"), ("append", "b", "b"), ("get", None, "b")]),
+        ("multi-kv", [("txn", [[f, "x", n]], [[f, "x", n]]) for f, n in (("w", 1), ("r", 2))]),
+        ("rw-register", [("txn", [[f, "x", n]], [[f, "x", n]]) for f, n in (("w", 1), ("r", 2))]),
+    ],
+)
+def test_no_hint_where_a_first_value_would_not_help(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, ops: Any
+) -> None:
+    assert judged(tmp_path, ops, "--model", model) == 1
+    assert "--initial" not in capsys.readouterr().out
+
+
+def test_a_map_of_first_values_is_for_the_models_of_many_keys(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "h").write_text("op,key,value,start,end\nread,1,5,1,2\nread,b,6,3,4\n")
+    line = ["check", str(tmp_path / "h"), "--jobs", "1", "--initial", '{"1": 5, "b": 6}', "--model"]
+    assert main([*line, "register"]) == 1
+    assert "use --model multi-kv" in capsys.readouterr().out
+    assert main([*line, "multi-kv"]) == 0
 
 
 @pytest.mark.parametrize(("model", "first"), [("stack", "9"), ("counter", "a"), ("mutex", "1")])

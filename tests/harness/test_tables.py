@@ -85,6 +85,8 @@ def test_a_row_for_each_event() -> None:
         ("1790000000000000001", "1790000000000000003", "", 2),
         ("2026-11-02T09:14:01.000000001Z", "2026-11-02 10:14:01.000000003+01:00", "", 2),
         ("1,5", "2", "unit=ms", 500_000),
+        ("0", "0,25", "", 250 * 10**6),
+        ("20261102T091401.1Z", "20261102T091401.2Z", "", 10**8),
     ],
 )
 def test_times_keep_all_their_digits(start: str, end: str, columns: str, lasts: int) -> None:
@@ -127,8 +129,48 @@ def test_a_clients_operations_at_one_time_keep_their_order_also_newest_first() -
     assert check(history, "register").verdict == "valid"
 
 
-def test_digits_can_stay_text() -> None:
-    text = HEAD + "1,put,1,1,2,ok\n1,append,2,3,4,ok\n1,get,12,5,6,ok\n"
+def test_a_clients_ties_keep_their_order_in_a_file_that_is_sorted_by_client() -> None:
+    history = read(HEAD + "1,write,1,5,5,ok\n1,read,1,5,5,ok\n2,read,,1,2,ok\n2,read,,3,4,ok\n")
+    assert check(history, "register").verdict == "valid"
+
+
+def test_times_with_and_without_a_zone_get_a_note() -> None:
+    history = read(HEAD + "1,write,1,2026-11-02 09:14:01+01,2026-11-02 09:14:02,ok\n")
+    assert any("only some times have a zone" in note for note in history.taken)
+
+
+@pytest.mark.parametrize("none", ["\\N", "NULL", "nan", "false", "0"])
+def test_no_error_is_no_error(none: str) -> None:
+    assert calls(read(f"op,value,start,end,error\nwrite,1,1,2,{none}\n")) == [("write", 1, "ok", 1)]
+
+
+@pytest.mark.parametrize(("yes", "no"), [("t", "f"), ("TRUE", "FALSE"), ("True", "False")])
+def test_yes_and_no_as_tools_write_them(yes: str, no: str) -> None:
+    text = f"op,old,value,output,start,end\ncas,1,2,{yes},1,2\ncas,1,3,{no},3,4\n"
+    assert [call[2] for call in calls(read(text))] == ["ok", "fail"]
+    text = f"op,value,result,start,end\ncontains,1,{yes},1,2\ncontains,2,{no},3,4\n"
+    assert [call[3] for call in calls(read(text))] == [True, False]
+
+
+@pytest.mark.parametrize("cell", ["['a', 1, None]", "('a', 1, None)", "{a,1,NULL}"])
+def test_lists_of_python_and_postgresql(cell: str) -> None:
+    assert calls(read(HEAD + f'1,read,"{cell}",1,2,ok\n'))[0][3] == ["a", 1, None]
+
+
+def test_a_read_that_found_nothing_is_not_lost() -> None:
+    table = "op,value,result,start,end\nwrite,1,ok,1,2\nread,,,3,4\n"
+    spans = document(span("Write", 10, value={"intValue": "1"}), span("Read", 20))
+    for text in (table, spans):
+        assert check(read(text), "register").verdict == "invalid"
+
+
+def test_an_answer_has_its_own_key_and_node() -> None:
+    history = read("process,type,f,key,value,node\n0,invoke,write,a,1,\n0,ok,write,b,1,n2\n")
+    assert history.ops[1].node == "n2" and check(history, "register").verdict == "unknown"
+
+
+def test_digits_and_blanks_can_stay_text() -> None:
+    text = HEAD + "1,put,1,1,2,ok\n1,append, 2,3,4,ok\n1,get,1 2,5,6,ok\n"
     assert check(read(text, "values=text"), "kv-append").verdict == "valid"
 
 
@@ -151,6 +193,7 @@ def test_digits_can_stay_text() -> None:
         (HEAD + "1,read,1,1,1e30,ok", "", "h:2: this time is centuries after"),
         (HEAD + "1,read,1,1,2,503", "", "h:2: what does status '503' mean?"),
         (HEAD + "1,read,1,1,5,ok\n1,read,1,2,6,ok", "", "h:3: client 1 is still busy with line 2"),
+        (HEAD + "".join(f"1,read,1,{t},{t},ok\n" for t in "2132"), "", "before or after line 2?"),
         (HEAD + "1,read,1,1,1,ok\n2,write,1,1,1,ok", "", "h:1: all operations have the same time"),
         ("op,key,start,end\nread,a,1,2\nread,,3,4", "", "h:3: no key, though others have one"),
         ("client,op,status\n1,read,ok", "", "h:2: an answer without a call"),

@@ -18,6 +18,8 @@ from weaklink.checker.transactions import Transactions
 from weaklink.checker.transactions.level import level
 from weaklink.checker.transactions.observed import BREAKS
 from weaklink.harness.cli import main
+from weaklink.harness.history import History
+from weaklink.harness.op import Op
 from weaklink.workloads.append import append
 
 CASES = Path(__file__).parents[1] / "cases"
@@ -122,3 +124,12 @@ def test_whatever_is_read_an_anomaly_that_is_allowed_is_not_told() -> None:
         allow = rng.sample(list(BREAKS), rng.choice([0, 5, len(BREAKS)]))
         result = Transactions("si,linearizable-keys", allow=allow).check(lists, Unlimited())
         assert result.verdict != "unknown" and not result.data["names"].keys() & allow, seed
+
+
+@pytest.mark.parametrize("seen", [[7, 2], [2, 7], [2]])
+def test_a_read_that_is_allowed_to_be_internal_hides_nothing_else(seen: list[int]) -> None:
+    """It shows a 7 that nobody appended, or it misses the 1."""
+    values = [["append", "x", 1]], [["append", "x", 2], ["append", "x", 3], ["r", "x", seen]]
+    rows = [(p, type_, value) for p, value in enumerate(values) for type_ in ("invoke", "ok")]
+    ops = [Op(i, i, p, type_, "txn", value) for i, (p, type_, value) in enumerate(rows)]
+    assert Transactions(allow="internal").check(History(ops), Unlimited()).verdict == "invalid"
