@@ -28,6 +28,8 @@ ELEMENTS = {
 TAKE_ONE = (*REGISTERS, *VALUES, *ELEMENTS)
 MANY = ("multi-register", "multi-kv")  # these also take a map with a value for each key
 
+_SETTLE = READS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
+
 
 class Filled:
     """A model of VALUES or ELEMENTS that holds `value` at first. It is decided and explained as a
@@ -69,6 +71,9 @@ def hints(history: History, model: str, anomalies: Sequence[Anomaly], budget: Bu
         return ["for a first value of each key, use --model multi-kv"] if is_by_key else []
     if end < 0 or history.ops[end].type != OK:
         return []
+    before = (history.ops[i] for i in reversed(range(anomalies[0].at)))
+    if any(done.type == OK and done.key == op.key and done.f in _SETTLE for done in before):
+        return []  # which spares a long history a second check
     prefix = History([history.ops[i] for i in range(end + 1)], timed=history.timed)
     first = _guess(prefix, name, op, history.ops[end].value)
     try:

@@ -47,6 +47,7 @@ _NUMBER = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
 _FRACTION = re.compile(r"(?:(?<=:\d\d)|(?<=\d{6}))[.,](\d+)")
 _ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT = re.compile(r"_(s|ms|us|ns)$")
+_NO_PYTHON = SyntaxError, ValueError, TypeError, MemoryError  # what `literal_eval` raises
 _OUTPUT = "--columns output=NAME"
 _SINCE_1970 = 10**17  # ns: later than 1973, which no test lasts
 
@@ -474,7 +475,7 @@ def value_of(cell: Any) -> Any:
         with suppress(*UNREADABLE):
             return value_of(msgspec.json.decode(cell))
         if cell[:1] in ("[", "("):  # as Python prints it
-            with suppress(*UNREADABLE, SyntaxError, TypeError, MemoryError), catch_warnings():
+            with suppress(*UNREADABLE, *_NO_PYTHON), catch_warnings():
                 simplefilter("ignore")
                 return value_of(msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell))))
         return _WORDS.get(cell, cell)

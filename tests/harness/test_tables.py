@@ -157,6 +157,11 @@ def test_lists_of_python_and_postgresql(cell: str) -> None:
     assert calls(read(HEAD + f'1,read,"{cell}",1,2,ok\n'))[0][3] == ["a", 1, None]
 
 
+@pytest.mark.parametrize("cell", ["[a b]", "[x]", "[1j]", "(" * 300, "['\\ud800']"])
+def test_what_only_looks_like_a_list_is_text(cell: str) -> None:
+    assert calls(read(HEAD + f"1,read,{cell},1,2,ok\n"))[0][3] == cell
+
+
 def test_a_read_that_found_nothing_is_not_lost() -> None:
     table = "op,value,result,start,end\nwrite,1,ok,1,2\nread,,,3,4\n"
     spans = document(span("Write", 10, value={"intValue": "1"}), span("Read", 20))
