@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 UPDATE = 0  # may change the state, or is legal only in some states
@@ -46,8 +46,7 @@ class Model(Protocol[S]):
     - `texts`, the operations that are called with strings, or two of them: else they are unfit;
     - `show(state)`: a state in words, and `why(state, f, value, result)`: why an operation is not
       legal there, or None: pages and sentences say it so;
-    - `of(fs, heads)`: the plainest model that gives the same verdict on a key with only these kinds
-      of operations (f, value, result), whose names are `fs`;
+    - `of(fs)`: the plainest model for a key on which only these operations were done;
     - `relaxed(heads)`: an easier model, and these kinds of operations (f, value, result) as it has
       them, or None for one left out, such that an order here is an order there, too: what has no
       order there has none here. None where there is no such model;
@@ -158,9 +157,7 @@ def same(a: Any, b: Any) -> bool:
     return a is b or ((a == b or a != a) and tag(a) == tag(b))
 
 
-def fitting(model: Any, heads: Sequence[tuple[str, Any, Any]]) -> Any:
-    """The model to judge a key by, on which only these operations (f, value, result) were done."""
-    if not hasattr(model, "of"):
-        return model
-    ask = getattr(heads, "fs", None)  # heads that are columns know it sooner
-    return model.of(ask() if ask else {f for f, _, _ in heads}, heads)
+def fitting(model: Any, fs: Iterable[str]) -> Any:
+    """The model to judge a key by, on which only these operations were done."""
+    of = getattr(model, "of", None)
+    return of(fs) if of else model

@@ -49,7 +49,7 @@ from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, real_time
 from weaklink.checker.explain.explain import anomaly_of, explain
-from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, tag
+from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, fitting, tag
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.budget import DEFAULT_MEMORY_LIMIT
@@ -127,8 +127,8 @@ class _Judging:
         self._history = history
         self._encoded, self._stretched = encoded, stretched
         self._bounds = bounds
-        # Whatever was answered: here a counter may start as 0, and a list as [].
-        self._models = [Kv().of({task.f for task in tasks}, ()) for tasks in encoded.tasks]
+        fs = [[task.f for task in tasks] for tasks in encoded.tasks]
+        self._models = [fitting(Kv(), asked) for asked in fs]
         self._chains = [
             _chain(model, tasks, history)
             for model, tasks in zip(self._models, encoded.tasks, strict=True)

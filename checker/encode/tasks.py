@@ -120,6 +120,11 @@ class Tasks(Sequence[Task]):
         """Whether the columns are lists so far, as those of few tasks are."""
         return bool(self._lists)
 
+    def fs(self) -> set[str]:
+        """The names of all that was done."""
+        ask = getattr(self.classes, "fs", None)  # of classes that are columns, too
+        return ask() if ask else {f for f, _, _ in self.classes}
+
     def until(self, end: int) -> Tasks:
         """The prefix up to and with the event of rank `end`, with the classes that it has."""
         if self.is_listed():

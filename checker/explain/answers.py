@@ -51,6 +51,7 @@ class Answers:
     ) -> None:
         self._history, self._model, self._last, self._budget = history, model, last, budget
         self._tasks = {task.at: task for task in tasks if task.call <= last.ret}
+        self._fs = {task.f for task in tasks}
         self._work = MOST_WORK
         self._failed = unanswered(history, model, _failures(history, model, last))
 
@@ -86,10 +87,15 @@ class Answers:
         self._work -= len(self._tasks)
         if self._work < 0 or self._budget.expired():
             return False
-        model = self._model
+        # Which model fits a key depends on what was done with it, and so on what failed.
+        sure = {self._tasks[at].f for at in kept if at in self._tasks}
+        fs = self._fs | {head[0] for at, head in self._failed.items() if at not in kept}
+        models = (fitting(self._model, some) for some in (fs, *({*sure, f} for f in sorted(fs))))
+        return all(self._has_no_order(one, kept) for one in {type(m): m for m in models}.values())
+
+    def _has_no_order(self, model: Any, kept: set[int]) -> bool:
         try:
-            tasks = _ranked(list(self._with_only(kept)))
-            model = fitting(model, [(task.f, task.value, task.result) for task in tasks])
+            tasks = _ranked(list(self._with_only(model, kept)))
             if len(tasks) <= MOST_IDLE and len({(t.f, t.value) for t in tasks}) <= FEW_KINDS:
                 tasks = without_idle(model, tasks, [model.initial()])
             verdict, spent = now(live(model, tasks), tasks, SLICES)
@@ -100,9 +106,9 @@ class Answers:
         self._work -= spent * SLICE
         return verdict is not None and not verdict.valid
 
-    def _with_only(self, kept: set[int]) -> Iterator[Task]:
+    def _with_only(self, model: Any, kept: set[int]) -> Iterator[Task]:
         """The tasks with only these answers. What only observes is nothing without its answer."""
-        kind = getattr(self._model, "kind", None)
+        kind = getattr(model, "kind", None)
         free = [
             Task(task.f, task.value, UNKNOWN, task.call, FOREVER, at)
             for at, task in self._tasks.items()
@@ -111,6 +117,7 @@ class Answers:
         for at, head in self._failed.items():
             if at not in kept:
                 free.append(Task(*head, self._call(at), FOREVER, at))
+        free = [task for task in free if model is self._model or task.f in model.fs]
         yield from (t for t in free if kind is None or kind(t.f, t.value, UNKNOWN) != OBSERVER)
         yield from (known_at(self._tasks[at], self._last.ret) for at in kept & self._tasks.keys())
 

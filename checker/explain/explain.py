@@ -49,7 +49,7 @@ def explain(
     budget: Budget,
 ) -> Anomaly:
     """The anomaly of an invalid key."""
-    given, model = model, fitting(model, columns(tasks).classes)
+    given, model = model, fitting(model, [task.f for task in tasks])
     fit = registry.find(model, tasks)
     values = None if fit else prepare(model, tasks)
     if fit is None and values is None:

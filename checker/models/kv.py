@@ -82,7 +82,7 @@ class Kv(CasRegister):
     - `increment` by an amount, answered the new number, or null: none counts as 0.
 
     A key is judged as the plainest thing that has its operations: a register, a list or a counter,
-    which is fast (see `of`). A refused compare-and-set is as a register's.
+    which is fast (see `fitting`). A refused compare-and-set is as a register's.
     """
 
     name = "kv"
@@ -91,17 +91,15 @@ class Kv(CasRegister):
     amounts = frozenset({"increment"})
     _counter = Counter()
 
-    def of(self, fs: set[str], heads: Iterable[tuple[str, Any, Any]]) -> Any:
-        """The plainest model that gives these operations the same verdict. To a list and a counter
-        null is the same as [] and 0, so they do not fit where that makes a difference."""
-        if self._initial is not None:
-            return self
-        if fs <= CasRegister.fs | {"refused"}:
-            return CasRegister()
-        if fs <= AppendList.fs and all(f != "read" or seen != () for f, _, seen in heads):
-            return AppendList()
-        if fs <= Counter.fs and all(seen != 0 if f == "read" else n > 0 for f, n, seen in heads):
-            return Counter()
+    def of(self, fs: Iterable[str]) -> Any:
+        """The plainest model for a key on which only these operations were done."""
+        asked = set(fs)
+        if self._initial is None:
+            if asked <= CasRegister.fs | {"refused"}:
+                return CasRegister()
+            for model in (AppendList, Counter):
+                if asked <= model.fs:
+                    return model()
         return self
 
     def unfit(self, f: str, value: Any, result: Any) -> str | None:
@@ -303,13 +301,22 @@ class MultiRegister(Many):
 
 
 class MultiKv(Many):
-    """A store with many keys as one object: each is as in the model kv. `initial` is as in
-    MultiRegister."""
+    """A store with many keys as one object: each is as in the model kv, but that a read of what was
+    never written, or was deleted, is answered null, whatever else is done with that key. `initial`
+    is as in MultiRegister."""
 
     name: ClassVar = "multi-kv"
 
     def __init__(self, initial: Any = None) -> None:
-        super().__init__(*_starting(Kv, initial))
+        super().__init__(*_starting(_Value, initial))
+
+
+class _Value(Kv):
+    """One key of a store, of which nobody knows beforehand that it is a list or a counter."""
+
+    def of(self, fs: Iterable[str]) -> Any:
+        """A register where only its operations are asked for."""
+        return super().of(fs) if set(fs) <= CasRegister.fs | {"refused"} else self
 
 
 def _starting(single: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:

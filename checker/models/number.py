@@ -15,7 +15,8 @@ class Counter:
     - `read` (or `get`), answered the number, or null for 0.
 
     0 at first. Whole numbers are exact, of any size; others are floating point, in which what is
-    too large is infinite. An amount is finite, and nothing is NaN.
+    too large is infinite. An amount is finite, and nothing is NaN. 1 and 1.0 are the same answer:
+    JavaScript and spreadsheets cannot tell them apart.
     """
 
     name = "counter"
@@ -39,12 +40,11 @@ class Counter:
         """The number after a read or an increment."""
         if f == "increment":
             after = plus(state, value)
-            return after if is_told(after, result) else None
-        seen = 0 if result is None else result
-        return state if result is UNKNOWN or same(state, seen) else None
+            return after if result in (UNKNOWN, None) else result if result == after else None
+        return state if result is UNKNOWN or state == (result or 0) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Reads observe; an increment needs the state, also by 0.0, which makes 1 to 1.0."""
+        """Reads observe; an increment needs the state, also by 0.0, which may round it."""
         changes = f == "increment" and (value != 0 or type(value) is float)
         return UPDATE if changes else OBSERVER
 

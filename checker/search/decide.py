@@ -52,7 +52,8 @@ def decide(
     it."""
     progress = progress or Progress()
     tasks = columns(tasks)
-    model = fitting(model, tasks.classes)
+    if hasattr(model, "of"):
+        model = fitting(model, tasks.fs())
     fit = registry.find(model, tasks)
     if fit is not None:
         end = yield from fit.judge.first_violation(model, tasks)

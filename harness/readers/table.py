@@ -236,8 +236,14 @@ class _Reader:
 
     def _related(self, spans: Sequence[Record]) -> list[Record]:
         """The spans whose name comes with a key or value somewhere, or was given a meaning. An HTTP
-        library's `GET` is no `get`."""
+        library's `GET` is no `get`. Raises HistoryError for an operation without a name."""
         named = [(str(self._cell(span, "f")), span) for span in spans if self._has(span, "f")]
+        for span in spans:
+            if not self._has(span, "f") and (self._has(span, "value") or self._has(span, "output")):
+                raise HistoryError(
+                    f"{span.place}: it has a value, but no {self.column['f']}. If it is no "
+                    f"operation, say --columns skip.span.name={span.cells['span.name']}"
+                )
         fields = "key", "value", "output"
         ours = {name for name, span in named if any(self._has(span, each) for each in fields)}
         ours |= {name for name, _ in named if self.names.meaning("f", name)}

@@ -111,7 +111,7 @@ def tasks_of(named: Any, history: History) -> tuple[Any, Sequence[Task]]:
     if len(keys) > 1:  # each key by itself: the others are asked of the whole
         model, keys = named, encode(history, named, None).tasks
     tasks: Sequence[Task] = keys[0] if keys else []
-    return fitting(model, tasks.classes), tasks
+    return fitting(model, [task.f for task in tasks]), tasks
 
 
 def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Said]:

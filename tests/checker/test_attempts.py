@@ -99,7 +99,7 @@ def test_orders_are_legal_respect_real_time_and_cannot_go_on(name: str, seeds: S
         result = check(history, name)
         if result.verdict != INVALID:
             continue
-        model = fitting(MODELS[name](), [item[:3] for item in oracle.items(history)])
+        model = fitting(MODELS[name](), [op.f for op in history.ops])
         found = result.anomalies[0].attempts
         assert found, history.ops
         tasks = {task.at: task for task in encode(history, MODELS[name](), "key").tasks[0]}

@@ -43,7 +43,7 @@ def test_a_search_from_both_sides_agrees_with_trying_every_order(
     for seed in seeds(80):
         rng = random.Random(f"climb/{name}/{seed}")
         history = oracle.Dice(rng, named, name).history()
-        model = fitting(named, [item[:3] for item in oracle.items(history)])
+        model = fitting(named, [item[0] for item in oracle.items(history)])
         found = encode(history, named, "key").tasks
         steps = laid_out(model, columns(found[0])) if found else None
         if steps is None:

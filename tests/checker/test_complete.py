@@ -218,6 +218,13 @@ def test_counters_that_were_once_explained_wrongly(case: str) -> None:
     test_an_answer_that_does_not_matter_can_be_any_other(iter([one]))
 
 
+def test_a_failed_cas_does_not_make_a_counter_a_register() -> None:
+    """In a register a read of 0 is wrong by itself. In a counter it takes the increment."""
+    rows = call(0, 1, 0, "increment", 1), call(2, 3, 0, "read", None, 0)
+    one = told(MODELS["kv"](), merged(*rows, call(4, 5, 0, "cas", [0, 1], None, "fail")))
+    assert one and len(one.anomaly.core) == 2 and FREE not in "".join(one.text)
+
+
 def test_the_transactions_that_are_named_are_invalid_without_any_other(seeds: Seeds) -> None:
     for seed in seeds([*range(20), 250, 349]):  # the last two rest on a third transaction's read
         rng = Random(seed)

@@ -32,7 +32,7 @@ def test_a_dive_finds_an_order_exactly_where_there_is_one(
     for seed in seeds(100):
         rng = random.Random(f"dive/{name}/{seed}")
         history = oracle.Dice(rng, named, name).history()
-        model = fitting(named, [item[:3] for item in oracle.items(history)])
+        model = fitting(named, [item[0] for item in oracle.items(history)])
         found = encode(history, named, "key").tasks
         steps = laid_out(model, columns(found[0])) if found else None
         if steps is None:

@@ -32,7 +32,6 @@ def judged(folder: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
         ("multi-kv", '{"x": 9}', "8", [("txn", [["r", "x", None]], [["r", "x", 9]])]),
         ("kv-append", "a", "b", [("append", "b", "b"), ("get", None, "ab")]),
         ("kv-append", "1", "2", [("get", None, "1")]),
-        ("kv", "0", "1", [("read", None, 0), ("increment", 1, 1)]),
         ("counter", "9", "8", [("add", 1, None), ("read", None, 10)]),
         ("append-list", "[1]", "[3]", [("append", 2, 2), ("read", None, [1, 2])]),
         ("set", "[1]", "[1, 3]", [("add", 2, 2), ("read", None, [2, 1])]),

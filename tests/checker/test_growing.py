@@ -34,7 +34,7 @@ def test_a_stale_list_is_told_with_what_it_lacks() -> None:
 
 def test_two_reads_that_go_back_are_told_with_the_change_between() -> None:
     rows = (lost(0, 0, "append", 7), ok(1, 2, 1, "read", [7]), ok(3, 4, 2, "read", []))
-    result = check(merged(*rows), "append-list")
+    result = check(merged(*rows), Kv())
     assert result.cause == (
         "read by process 2 returned [] at 4 ms, 2 ms after read by process 1 had returned [7]"
     )
@@ -166,8 +166,3 @@ def test_amounts_are_repeated_also_where_keys_are_one_object(
     }
     history = merged(forms[how](0), forms[how](2), ok(4, 5, 0, "read", {"x": seen}))
     assert check(history, "multi-kv").verdict == verdict
-
-
-def test_a_key_that_was_counted_down_to_zero_is_not_absent() -> None:
-    rows = ok(0, 1, 0, "increment", 0), ok(2, 3, 0, "read", None)
-    assert check(merged(*rows), Kv()).verdict == INVALID

@@ -220,11 +220,10 @@ def test_mutex_and_kv_append() -> None:
     assert verdict(merged(ok(0, 1, 0, "append", "a"), ok(4, 5, 1, "get", "")), KvAppend) == INVALID
 
 
-@pytest.mark.parametrize("read", [0, "", False, []])
-def test_an_absent_key_is_read_as_null(read: Any) -> None:
+@pytest.mark.parametrize("read", [0, "", False])
+def test_what_is_no_list_is_not_the_empty_list(read: Any) -> None:
     assert verdict(merged(ok(0, 1, 0, "read", read), lost(2, 2, "append", 1)), Kv()) == INVALID
-    assert verdict(merged(ok(0, 1, 0, "read", read), lost(2, 2, "increment", 1)), Kv()) == INVALID
-    assert verdict(merged(ok(0, 1, 0, "read", None), lost(2, 2, "append", 1)), Kv()) == VALID
+    assert verdict(merged(ok(0, 1, 0, "read", []), lost(2, 2, "append", 1)), Kv()) == VALID
 
 
 @pytest.mark.parametrize("half", [0.5, 1])

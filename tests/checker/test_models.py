@@ -152,13 +152,14 @@ def test_a_semaphore_has_so_many_permits() -> None:
 
 
 def test_an_increment_by_nothing_may_make_another_number() -> None:
+    odd = 2**53 + 1  # which floating point rounds
     rows = [
-        [(0, 0, "invoke", "increment", 1), (1, 0, "ok", "increment", None)],
+        [(0, 0, "invoke", "increment", odd), (1, 0, "ok", "increment", None)],
         [(2, 0, "invoke", "increment", 0.0), (3, 0, "ok", "increment", None)],
         [(4, 0, "invoke", "increment", 0), (5, 0, "ok", "increment", None)],
     ]
-    assert check(merged(*rows, ok(6, 7, 0, "read", 1.0)), "counter").verdict == VALID
-    assert check(merged(*rows, ok(6, 7, 0, "read", 1)), "counter").verdict == INVALID
+    assert check(merged(*rows, ok(6, 7, 0, "read", odd - 1)), "counter").verdict == VALID
+    assert check(merged(*rows, ok(6, 7, 0, "read", odd)), "counter").verdict == INVALID
 
 
 @pytest.mark.parametrize("name", ["append-list", "kv"])

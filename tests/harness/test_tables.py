@@ -269,6 +269,20 @@ def test_the_servers_span_of_the_same_name_can_be_left_out() -> None:
         read(text, "value=itme")
 
 
+def test_a_span_with_a_value_is_not_left_out_for_lack_of_a_name() -> None:
+    one = {"intValue": "1"}
+    text = document(span("x", 1, value=one), span("y", 9, op={"stringValue": "read"}, value=one))
+    with pytest.raises(UserError, match=r"has a value, but no op.*--columns skip.span.name=x"):
+        read(text)
+    assert calls(read(text, "skip.span.name=x")) == [("read", None, "ok", 1)]
+
+
+@pytest.mark.parametrize(("seen", "verdict"), [("1.0", "valid"), ("1", "valid"), ("2", "invalid")])
+def test_fractions_may_add_up_to_a_whole_number(seen: str, verdict: str) -> None:
+    history = read(f"{HEAD}1,add,0.5,1,2,ok\n1,add,0.5,3,4,ok\n1,read,{seen},5,6,ok\n")
+    assert check(history, "counter").verdict == verdict
+
+
 def test_spans_of_pythons_console_exporter() -> None:
     printed = {
         "name": "write",
