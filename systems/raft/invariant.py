@@ -95,7 +95,8 @@ class ReplicaInvariants:
                 raise InvariantViolated(f"{node} goes by members that its log does not hold")
 
     def _check_committed(self, node: NodeId, replica: Host, seen: Seen) -> None:
-        """State-machine safety: nodes commit equal entries, and reach equal states."""
+        """State-machine safety: nodes commit equal entries, and reach equal states. The members
+        are a part of that state (thesis, chapter 5)."""
         raft = replica.raft
         if raft.commit < seen.committed:
             raise InvariantViolated(f"{node} took back the commit of {seen.committed}")
@@ -107,6 +108,8 @@ class ReplicaInvariants:
             self._check_entry(node, replica, index)
         seen.committed = raft.commit
         members = raft.membership.at(raft.commit)
+        if members.index < self._members.index <= raft.commit:
+            raise InvariantViolated(f"{node} missed the members of entry {self._members.index}")
         if members.index > self._members.index or not self._members.voters:
             self._members = members
 
