@@ -40,8 +40,11 @@ class Counter:
         """The number after a read or an increment."""
         if f == "increment":
             after = plus(state, value)
-            return after if result in (UNKNOWN, None) else result if result == after else None
-        return state if result is UNKNOWN or state == (result or 0) else None
+            if result is UNKNOWN or result is None:
+                return after
+            return result if _is_number(result) and result == after else None
+        seen = 0 if result is None else result
+        return state if result is UNKNOWN or (_is_number(seen) and seen == state) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Reads observe; an increment needs the state, also by 0.0, which may round it."""

@@ -226,6 +226,11 @@ def test_what_is_no_list_is_not_the_empty_list(read: Any) -> None:
     assert verdict(merged(ok(0, 1, 0, "read", []), lost(2, 2, "append", 1)), Kv()) == VALID
 
 
+@pytest.mark.parametrize("read", [[], "", False, True])
+def test_what_is_no_number_is_no_count(read: Any) -> None:
+    assert verdict(merged(lost(0, 2, "increment", 1), ok(2, 3, 0, "read", read)), Kv()) == INVALID
+
+
 @pytest.mark.parametrize("half", [0.5, 1])
 def test_what_is_added_to_a_register_may_be_any_number(half: Any) -> None:
     added = merged(
