@@ -85,7 +85,10 @@ def test_cores_of_collections_contradict_themselves(name: str, seeds: Seeds) -> 
     for history, anomaly in anomalies(name, (of_boxes(name, seed) for seed in seeds(60))):
         found += 1
         kinds.add(anomaly.kind)
-        assert anomaly.verified is True and len(anomaly.core) <= 8, (anomaly, history.ops)
+        # Any number of takes may be named: without its answer, each could have taken the element.
+        takes = {at for at in anomaly.core if history.ops[at].value is None}
+        shown = {*anomaly.core} - takes | {at for e in anomaly.edges for at in (e.source, e.target)}
+        assert anomaly.verified is True and len(shown) <= 8, (anomaly, history.ops)
         if not anomaly.starts and not anomaly.notes:
             model = MODELS[name]()
             assert not oracle.is_linearizable(model, alone(history, anomaly)), anomaly
