@@ -24,7 +24,7 @@ LOGS, CREATES, WRITES = "logs", "creates", "writes"  # a regular expression, or 
 OF_CORES, OF_PROGRAMS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
 ADDED, REMOVED = "member-added", "member-removed"
 SNAPSHOT = "Snapshot"  # is persisted by any Snapshot or Compact, whatever its record
-RARE, SELDOM = "rare", (1, 2, 4, 8, 16)  # stands for any type, when it comes for these times
+RARE, SELDOM = "rare", (1, 2, 4, 8, 16)  # any type, when it comes for the 1st, 2nd, ... time
 
 # What programs usually log at such moments.
 LOGGED = (

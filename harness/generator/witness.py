@@ -26,8 +26,8 @@ from weaklink.harness.generator.contract import (
 )
 from weaklink.harness.op import INVOKE, NEMESIS, Op
 
-# Writers that get no answer are used up in about this time, however many there are. Each waits
-# longer than the one before it, so some are left when other nodes have taken over.
+# If no write is answered, the last writer begins after about this time, however many there are.
+# Each waits longer than the one before it, so some are left when other nodes have taken over.
 USED_UP = 2 * SECOND
 
 
