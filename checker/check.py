@@ -137,11 +137,16 @@ def named(text: str, also: frozenset[str] = frozenset()) -> Any:
     return _own(text)
 
 
-def _bundled(name: str, more: str) -> Any:
+def json_or_text(text: str) -> Any:
+    """What follows the colon in a model's name: JSON where it is that, else the text itself."""
     try:
-        argument = json.loads(more)
+        return json.loads(text)
     except ValueError:
-        argument = more
+        return text
+
+
+def _bundled(name: str, more: str) -> Any:
+    argument = json_or_text(more)
     if name == "kv-append" and not isinstance(argument, str):  # such as digits
         argument = more
     if name not in TAKE_ONE and not signature(MODELS[name]).parameters:

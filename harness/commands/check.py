@@ -6,7 +6,6 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
-from json import loads
 from pathlib import Path
 from traceback import extract_tb
 from typing import TYPE_CHECKING, Any
@@ -142,6 +141,7 @@ def terms(
 
 def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, Any]]:
     """The model with its first value; transactions take that as an option. Raises UserError."""
+    from weaklink.checker.check import json_or_text
     from weaklink.checker.first_value import TAKE_ONE
 
     name = model.removeprefix(JEPSEN).partition(":")[0]
@@ -151,17 +151,10 @@ def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, 
     if initial is None:
         return model, options
     if name == "rw-register":
-        return model, options | {"initial": _json_or_text(initial)}
+        return model, options | {"initial": json_or_text(initial)}
     if model not in TAKE_ONE:
         raise UserError(f"--initial: only with --model {', '.join(TAKE_ONE)} or rw-register")
     return f"{model}:{initial}", options
-
-
-def _json_or_text(text: str) -> Any:
-    try:
-        return loads(text)
-    except ValueError:
-        return text
 
 
 def _memory_limit(text: str) -> int:
@@ -199,6 +192,7 @@ def _workload(model: str, more: Mapping[str, Any] | None = None) -> Checker | No
     """The checker of a workload; None where a text names none. After a colon may be its options,
     as JSON, by name or only the first, or as plain text: `bank:100`, `bank:{"negative": true}`.
     Raises UserError for options that it does not take."""
+    from weaklink.checker.check import json_or_text
     from weaklink.checker.workloads import WORKLOADS
 
     text = model.removeprefix(JEPSEN)
@@ -206,7 +200,7 @@ def _workload(model: str, more: Mapping[str, Any] | None = None) -> Checker | No
     if name not in WORKLOADS or (text == model and name not in workloads()):
         return None
     make = partial(own(WORKLOADS[name]), **more or {})
-    value = _json_or_text(options) if options else {}
+    value = json_or_text(options) if options else {}
     try:
         return make(**value) if isinstance(value, dict) else make(value)  # type: ignore[no-any-return]
     except (TypeError, ValueError) as error:
