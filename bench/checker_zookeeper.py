@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/checker"))
 
 from service import Service
 
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.harness.contracts.checker import Result
 

@@ -20,7 +20,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/checker/tran
 import database
 from database import Profile
 
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.transactions import Transactions
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import encode

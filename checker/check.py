@@ -10,16 +10,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.first_value import TAKE_ONE, holding
-from weaklink.checker.linearizable import Linearizable
-from weaklink.checker.models import MODELS
-from weaklink.checker.search.budget import (
+from weaklink.checker.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,
     advised,
     default_budget,
     size,
 )
+from weaklink.checker.first_value import TAKE_ONE, holding
+from weaklink.checker.linearizable import Linearizable
+from weaklink.checker.model import Model, as_model
+from weaklink.checker.models import MODELS
 from weaklink.harness.clock import duration
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.error import HistoryError, UserError, nearest
@@ -32,7 +33,7 @@ SHORT = 50_000  # lines of a history that are encoded before the memory is first
 
 def check(
     history: History | list[Op] | Path | str,
-    model: Any,
+    model: object,
     *,
     time_limit: str | float = DEFAULT_TIME_LIMIT / 1e9,
     memory_limit: str | float = DEFAULT_MEMORY_LIMIT,
@@ -101,11 +102,11 @@ def _recorded(ops: list[Op]) -> History:
     return History([replace(op, time=i) for i, op in enumerate(ops)], timed=False)
 
 
-def _model(model: Any) -> Any:
+def _model(model: Any) -> Model:
     if isinstance(model, str):
         return named(model)
-    if callable(getattr(model, "initial", None)) and callable(getattr(model, "step", None)):
-        return model() if isinstance(model, type) else model
+    if callable(model.initial) and callable(model.step):
+        return _as_model(model() if isinstance(model, type) else model)
     raise UserError(
         f"a model has `initial()` and `step(state, f, value, result)`, which {model!r} has not"
     )
@@ -114,7 +115,7 @@ def _model(model: Any) -> Any:
 # Models by name: a bundled one, with an argument if it takes one, or one of your own.
 
 
-def named(text: str, also: frozenset[str] = frozenset()) -> Any:
+def named(text: str, also: frozenset[str] = frozenset()) -> Model:
     """The model that a text names.
 
     A name of MODELS, perhaps with an argument, as JSON or as plain text: "cas-register:0" is 0 at
@@ -129,7 +130,7 @@ def named(text: str, also: frozenset[str] = frozenset()) -> Any:
     """
     name, has_more, more = text.partition(":")
     if name in MODELS:
-        return _bundled(name, more) if has_more else MODELS[name]()
+        return as_model(_bundled(name, more) if has_more else MODELS[name]())
     if not has_more:
         known = {*MODELS, *also}
         hint = nearest(text, known)
@@ -157,7 +158,7 @@ def _bundled(name: str, more: str) -> Any:
         raise UserError(f"model {name!r} does not take {more!r}: {error}") from error
 
 
-def _own(text: str) -> Any:
+def _own(text: str) -> Model:
     try:
         make = own(text)
     except UserError as error:
@@ -169,4 +170,11 @@ def _own(text: str) -> Any:
     missing = [method for method in ("initial", "step") if not hasattr(model, method)]
     if missing:
         raise UserError(f"model {text!r} is no model: it has no {' and no '.join(missing)}")
-    return model
+    return _as_model(model)
+
+
+def _as_model(thing: object) -> Model:
+    try:
+        return as_model(thing)
+    except TypeError as error:
+        raise UserError(str(error)) from None

@@ -7,9 +7,9 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.linearizable import Linearizable
-from weaklink.checker.model import READS, UNKNOWN, freeze, tag, unfit
+from weaklink.checker.model import READS, UNKNOWN, Model, Plain, freeze, tag, unfit
 from weaklink.checker.models import MODELS
 from weaklink.harness.contracts.checker import VALID, Anomaly, Budget
 from weaklink.harness.history import History
@@ -31,24 +31,22 @@ MANY = ("multi-register", "multi-kv")  # these also take a map with a value for 
 _SETTLE = READS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
 
 
-class Filled:
+class Filled(Plain):
     """A model of VALUES or ELEMENTS that holds `value` at first. It is decided and explained as a
     user's own model is, since the exact algorithms and the headlines take an empty start for
     granted. Raises ValueError for what it cannot hold."""
 
-    def __init__(self, model: Any, value: Any) -> None:
+    def __init__(self, model: Model, value: Any) -> None:
         name, value = model.name, freeze(value)
         if name in ELEMENTS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")
         puts = [(VALUES[name], value)] if name in VALUES else [(ELEMENTS[name], v) for v in value]
         if why := unfit(model, [(f, each, UNKNOWN) for f, each in puts]):
             raise ValueError(why[1])
+        super().__init__(model, but=("initial", "of"))
         self._first: Hashable = model.initial()
         for f, each in puts:
             self._first = model.step(self._first, f, each, UNKNOWN)
-        for member in dir(model):
-            if not member.startswith("_") and member != "initial":
-                setattr(self, member, getattr(model, member))
 
     def initial(self) -> Hashable:
         """The state with the first value in it."""
@@ -96,7 +94,7 @@ def _guess(prefix: History, name: str, op: Op, seen: Any) -> Any:
         return seen if op.f in READS and not keys else reads
     if op.f == "cas":
         return None if name == "versioned-register" else op.value[0]
-    aliases = getattr(MODELS[name], "aliases", {})
+    aliases = MODELS[name].aliases
     put = ELEMENTS.get(name, "append" if name == "kv-append" else "increment")
     calls = [
         call

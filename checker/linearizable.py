@@ -10,16 +10,16 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker import wording
+from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, explaining
+from weaklink.checker.decide.decide import KeyVerdict
+from weaklink.checker.decide.rounds import Reached, Rounds, deciding
 from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.encode.tasks import Encoded, Task
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say_at
 from weaklink.checker.explain.explain import explain
-from weaklink.checker.model import COMPARED, DIFFERED, tag
-from weaklink.checker.search.budget import DEFAULT_MEMORY_LIMIT, explaining
-from weaklink.checker.search.decide import KeyVerdict
+from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
 from weaklink.checker.search.kernel_choice import is_loaded
-from weaklink.checker.search.rounds import Reached, Rounds, deciding
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
@@ -51,7 +51,7 @@ class Linearizable:
 
     def __init__(
         self,
-        model: Any,
+        model: object,
         *,
         split: str | None = "key",
         memory_limit: int = DEFAULT_MEMORY_LIMIT,
@@ -62,7 +62,7 @@ class Linearizable:
         jobs: int = 1,
         watch: Watch | None = None,
     ) -> None:
-        self.model = model
+        self.model = as_model(model)
         self.split = split
         self.memory_limit = memory_limit
         self.explain = explain
@@ -82,14 +82,13 @@ class Linearizable:
         model, split = division(history, self.model, self.split)
         model = _comparing(model) if self.cas_mismatch else model
         result = self._judge(history, model, split, budget)
-        amounts: frozenset[str] = getattr(model, "amounts", frozenset())
         if not self.foreign or result.verdict != INVALID:
             return result
-        repeats = repeats_amounts(history, amounts)
+        repeats = repeats_amounts(history, model.amounts)
         if repeats is False:
             return result
         model = copy(model)
-        model.repeats = amounts
+        model.repeats = model.amounts
         result = self._judge(history, model, split, budget)
         if repeats is None and result.verdict == VALID:
             cause = (
@@ -98,7 +97,7 @@ class Linearizable:
             return Result(UNKNOWN, cause)
         return replace(result, data=dict(result.data) | {"repeats_amounts": True})
 
-    def _judge(self, history: History, model: Any, split: str | None, budget: Budget) -> Result:
+    def _judge(self, history: History, model: Model, split: str | None, budget: Budget) -> Result:
         try:
             encoded = encode(history, model, split)
             _ask_for_states(model, encoded)
@@ -126,7 +125,7 @@ class Linearizable:
 class _Judged:
     """The keys of one history and what was found of each."""
 
-    def __init__(self, encoded: Encoded, model: Any) -> None:
+    def __init__(self, encoded: Encoded, model: Model) -> None:
         self._encoded = encoded
         self._model = model
         self.verdicts: dict[int, KeyVerdict] = {}
@@ -153,7 +152,7 @@ class _Judged:
             return
         rounds = Rounds(deciding(self._model, keys), memory_limit, report)
         if jobs > 1 and len(keys) > 1:
-            from weaklink.checker.search.workers import Workers, patience
+            from weaklink.checker.decide.workers import Workers, patience
 
             rounds.run(budget, patience())
             left = {place: keys[place] for place in rounds.reached}
@@ -227,21 +226,19 @@ class _Judged:
         return Result(UNKNOWN, say_undecided(self.stopped or "", history, len(keys), left), data)
 
 
-def _comparing(model: Any) -> Any:
+def _comparing(model: Model) -> Any:
     """Copy the model so that it takes a refusal without a reason as a failed comparison."""
-    known = getattr(model, "refusals", COMPARED)
-    if DIFFERED not in known:
+    if DIFFERED not in model.refusals:
         return model
     comparing = copy(model)
-    comparing.refusals = known | {None}
+    comparing.refusals = model.refusals | {None}
     return comparing
 
 
-def _ask_for_states(model: Any, encoded: Encoded) -> None:
+def _ask_for_states(model: Model, encoded: Encoded) -> None:
     """Raises Unfit where a model returns (legal, state), as other checkers have it: as a state,
     each would be legal, and nothing ever accused."""
-    is_ours = type(model).__module__.startswith("weaklink.checker.")
-    if is_ours or not (encoded.tasks and encoded.tasks[0]):
+    if is_bundled(model) or not (encoded.tasks and encoded.tasks[0]):
         return
     first, task = model.initial(), encoded.tasks[0][0]
     after = model.step(first, task.f, task.value, task.result)
@@ -265,21 +262,20 @@ def _has_verdict(after: Any, first: Any) -> bool:
 # Whether a history is judged key by key, or all keys as one object.
 
 
-def division(history: History, model: Any, split: str | None) -> tuple[Any, str | None]:
+def division(history: History, model: Model, split: str | None) -> tuple[Any, str | None]:
     """The model to judge a history by, and how to split it.
 
     A model of many keys judges them as one object, unless every operation has a key and is one of
     the model of a single key: then each touches one key, and what holds of every key holds of all
     together (Herlihy and Wing 1990, locality).
     """
-    if not getattr(model, "keyed", False):
+    if not model.keyed:
         return model, split
-    single = getattr(model, "single", None)
+    single = model.single
     if single is None:
         return model, None
-    aliases = getattr(single, "aliases", {})
     touches_one = all(
-        op.key is not UNSET and aliases.get(op.f, op.f) in single.fs
+        op.key is not UNSET and single.aliases.get(op.f, op.f) in (single.fs or ())
         for op in history.ops
         if op.type == INVOKE and isinstance(op.process, int)
     )

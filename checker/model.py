@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
-from typing import Any, Protocol, TypeVar
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
+from typing import Any
+
+from weaklink.checker import wording
 
 UPDATE = 0  # may change the state, or is legal only in some states
 OBSERVER = 1  # never changes the state where it is legal
 BLIND = 2  # legal in every state, and the state after it is always the same
 
 DIFFERED = "precondition-failed"  # the value was compared, and was another
-COMPARED = frozenset({DIFFERED})  # refusals that tell something, for most models
 READS = frozenset({"read", "get"})
 
-S = TypeVar("S", bound=Hashable)
+Head = tuple[str, Any, Any]  # an operation as a model sees it: f, value, result
 
 
 class _Unknown:
@@ -29,49 +30,153 @@ class _Unknown:
 UNKNOWN = _Unknown()
 
 
-class Model(Protocol[S]):
-    """The contract. States are hashable; lists in values and results arrive as tuples.
+class Model:
+    """An object as a state machine. Define `initial` and `step`. The rest has defaults.
 
-    A model may also have:
-    - `name`, and `fs`, its operations: another f in a history makes the verdict unknown;
-    - `kind(f, value, result)`: UPDATE, OBSERVER or BLIND, known without looking at states;
-    - `lands(f, value, result)`: the one state that an UPDATE leads to, None if there are several;
-    - `needs(f, value, result)`, beside `kind`: the one state in which an operation is legal, or
-      None: what grows is explained from there on;
-    - `refused(f, value, observed)`: what an operation that was refused by a comparison tells, as
-      (f, value, result), or None for nothing; and `refusals`, the errors of such refusals, where it
-      is not only `precondition-failed`;
-    - `unfit(f, value, result)`: why this operation means nothing here, in words, or None: then the
-      verdict is unknown;
-    - `texts`, the operations that are called with strings, or two of them: else they are unfit;
-    - `show(state)`: a state in words, and `why(state, f, value, result)`: why an operation is not
-      legal there, or None: pages and sentences say it so;
-    - `of(fs)`: the plainest model for a key on which only these operations were done;
-    - `relaxed(heads)`: an easier model, and these kinds of operations (f, value, result) as it has
-      them, or None for one left out, such that an order here is an order there, too: what has no
-      order there has none here. None where there is no such model;
-    - `echoes`, the operations that are answered ok with the value they were called with, or with
-      nothing; of reads, which are called with nothing, what they saw. Anything else is unfit;
-    - `amounts`, those that add a number, by all their names; and `repeats`, those whose answers
-      only repeat the value they were called with;
-    - `aliases`, other words for its operations, {word: f};
-    - `owned = True`: it asks whose an operation is, and so takes values (process, value);
-    - `keyed = True`: it takes the operations of all keys at once, as values (key, value) and
-      results (key, result); and `single`, the model of one key, for a history in which every
-      operation has a key and is one of this model's.
+    States are hashable. Lists in values and results arrive as tuples. A member whose name is one
+    slip of the finger from one of these raises TypeError, since it would never be used.
     """
 
-    def initial(self) -> S:
+    name = ""
+    noun = "value"  # what sentences call its state
+    fs: Set[str] | None = None  # its operations: any other one makes the verdict unknown
+    aliases: Mapping[str, str] = {}  # other words for them
+    refusals: Set[str | None] = frozenset({DIFFERED})  # the errors that `refused` is asked about
+    owned = False  # whether values arrive as (process, value)
+    keyed = False  # whether all keys are one object: (key, value) and (key, result) arrive
+    single: Model | None = None  # if keyed: the model of one key, for operations on one key each
+
+    # Operations of a known shape. The verdict is unknown where one has another shape.
+    texts: Set[str] = frozenset()  # called with a string, or two
+    echoes: Set[str] = frozenset()  # answered with their own value or nothing; reads the reverse
+    amounts: Set[str] = frozenset()  # add a number
+    repeats: Set[str] = frozenset()  # their answers only repeat their value, and are ignored
+
+    def __init_subclass__(cls) -> None:
+        _refuse_slips(cls)
+
+    def initial(self) -> Any:
         """The state before anything has happened."""
-        ...
+        raise NotImplementedError
 
-    def step(self, state: S, f: str, value: Any, result: Any) -> S | None:
-        """The state after this operation gave this result; None if it cannot have. `result` is
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """The state after this operation gave this result, or None if it cannot have. `result` is
         UNKNOWN where nobody saw it: then any result will do."""
-        ...
+        raise NotImplementedError
+
+    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
+        """The operation that a refusal amounts to, or None if it tells nothing."""
+        return None
+
+    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+        """Why an operation means nothing here, in words: the verdict is then unknown."""
+        return None
+
+    def kind(self, f: str, value: Any, result: Any) -> int:
+        """UPDATE, OBSERVER or BLIND. It must hold in every state. Unless a model defines this, a
+        search finds the kinds by trying all states, if they are few."""
+        return UPDATE
+
+    def lands(self, f: str, value: Any, result: Any) -> Any:
+        """The one state that an UPDATE leads to, or None if there are several."""
+        return None
+
+    def needs(self, f: str, value: Any, result: Any) -> Any:
+        """The one state in which an operation is legal, or None. Beside `kind`, it lets an
+        explanation begin in the middle of a history whose states grow."""
+        return None
+
+    def of(self, fs: Iterable[str]) -> Model:
+        """The plainest model for a key on which only these operations were done."""
+        return self
+
+    def relaxed(self, heads: Sequence[Head]) -> tuple[Model, list[Head | None]] | None:
+        """An easier model, and each head as it has it (None: left out), such that every order here
+        is an order there. None if there is no such model."""
+        return None
+
+    def show(self, state: Any) -> str:
+        """A state in words."""
+        return "{" + wording.items(state) + "}" if isinstance(state, Set) else wording.state(state)
+
+    def why(self, state: Any, f: str, value: Any, result: Any) -> str | None:
+        """Why an operation is not legal in a state; None leaves that to a general sentence."""
+        return None
+
+    def defines(self, method: Callable[..., Any]) -> bool:
+        """Whether it has a method of its own in place of a default, such as `Model.kind`."""
+        return getattr(getattr(self, method.__name__), "__func__", None) is not method
 
 
-def unseen(model: Any, state: Any, f: str, value: Any) -> Any:
+MEMBERS = tuple(name for name in vars(Model) if not name.startswith("_") and name != "defines")
+
+
+def _refuse_slips(cls: type) -> None:
+    for name in vars(cls).keys() - MEMBERS:
+        for member in MEMBERS:
+            if member not in vars(cls) and name[0] != "_" and _is_slip(name, member):
+                raise TypeError(
+                    f"{cls.__name__} has `{name}`: did you mean `{member}`? "
+                    f"If not, call it `_{name}`"
+                )
+
+
+def _is_slip(name: str, member: str) -> bool:
+    """Whether a name is a member's with a letter more, a letter fewer or two letters swapped.
+
+    >>> [_is_slip(name, "kind") for name in ("kinds", "kid", "knid", "find")]
+    [True, True, True, False]
+    """
+    short, long = sorted((name, member), key=len)
+    return any(
+        short in (long[:i] + long[i + 1 :], long[:i] + long[i : i + 2][::-1] + long[i + 2 :])
+        for i in range(len(long))
+    )
+
+
+class Plain(Model):
+    """The members of any object, `but` for some, and the defaults for the rest."""
+
+    def __init__(self, thing: Any, but: Iterable[str] = ()) -> None:
+        _refuse_slips(type(thing))
+        for name in set(MEMBERS).intersection(dir(thing)).difference(but):
+            setattr(self, name, getattr(thing, name))
+        self.single = self.single and as_model(self.single)
+
+
+def as_model(thing: Any) -> Model:
+    """A model, or any object with `initial` and `step`, as a Model."""
+    return thing if isinstance(thing, Model) else Plain(thing)
+
+
+class Wrapper(Model):
+    """A model that does what another does, unless a subclass says otherwise."""
+
+    def __init__(self, model: Model) -> None:
+        self.model = model
+
+    def initial(self) -> Any:
+        return self.model.initial()
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        return self.model.step(state, f, value, result)
+
+    def kind(self, f: str, value: Any, result: Any) -> int:
+        return self.model.kind(f, value, result)
+
+    def lands(self, f: str, value: Any, result: Any) -> Any:
+        return self.model.lands(f, value, result)
+
+    def defines(self, method: Callable[..., Any]) -> bool:
+        return self.model.defines(method) if method is Model.kind else super().defines(method)
+
+
+def is_bundled(model: Model) -> bool:
+    """Whether a model is ours, and no user's."""
+    return type(model) is not Plain and type(model).__module__.startswith("weaklink.checker.")
+
+
+def unseen(model: Model, state: Any, f: str, value: Any) -> Any:
     """The state after an operation whatever it was answered, or None. A model of one's own may not
     know UNKNOWN, where its histories have no operation without an answer; then it is None, too."""
     try:
@@ -80,18 +185,16 @@ def unseen(model: Any, state: Any, f: str, value: Any) -> Any:
         return None
 
 
-def unfit(model: Any, heads: Sequence[tuple[str, Any, Any]]) -> tuple[int, str] | None:
-    """The place of the first head (f, value, result) that the model says means nothing, and why."""
-    ask = getattr(model, "unfit", None)
-    texts: frozenset[str] = getattr(model, "texts", frozenset())
-    for c, (f, value, _) in enumerate(heads if texts else ()):
-        if f in texts and not all(type(text) is str for text in (value if f == "cas" else [value])):
+def unfit(model: Model, heads: Sequence[Head]) -> tuple[int, str] | None:
+    """The place of the first head that the model says means nothing, and why."""
+    for c, (f, value, _) in enumerate(heads if model.texts else ()):
+        if f in model.texts and not all(
+            type(it) is str for it in (value if f == "cas" else [value])
+        ):
             return c, f"{f} takes strings"
-    if ask is not None:
-        for c, head in enumerate(heads):
-            why = ask(*head)
-            if why:
-                return c, why
+    for c, head in enumerate(heads if model.defines(Model.unfit) else ()):
+        if why := model.unfit(*head):
+            return c, why
     return None
 
 
@@ -155,9 +258,3 @@ def tag(value: Any) -> Hashable:
 def same(a: Any, b: Any) -> bool:
     """Whether two frozen values are the same value (True is not 1)."""
     return a is b or ((a == b or a != a) and tag(a) == tag(b))
-
-
-def fitting(model: Any, fs: Iterable[str]) -> Any:
-    """The model to judge a key by, on which only these operations were done."""
-    of = getattr(model, "of", None)
-    return of(fs) if of else model

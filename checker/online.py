@@ -17,10 +17,10 @@ from typing import Any
 
 from msgspec import UNSET
 
+from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.explain.contradiction import say_at
-from weaklink.checker.model import freeze, tag
-from weaklink.checker.search.decide import now
+from weaklink.checker.model import Model, freeze, tag
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import Alarm
 from weaklink.harness.history import History
@@ -36,9 +36,9 @@ class Online:
     """Judges a history as it is recorded: `feed` it every line. `alarm` is there once some key is
     not linearizable; `looks` counts how often keys were judged, `left` those that took too long."""
 
-    def __init__(self, model: Any, split: str | None = "key") -> None:
+    def __init__(self, model: Model, split: str | None = "key") -> None:
         self._model = model
-        self._split = None if getattr(model, "keyed", False) else split  # all keys are one object
+        self._split = None if model.keyed else split  # all keys are one object
         self._keys: dict[Any, _Key] = {}
         self._open: dict[int | str, _Key] = {}  # by process: the key of what it has open
         self._due: dict[int, tuple[_Key, Op]] = {}  # to be looked at, and what was last completed

@@ -41,21 +41,21 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker import wording
+from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT
+from weaklink.checker.decide.decide import Deciding, KeyVerdict, decide, verdict_of
+from weaklink.checker.decide.rounds import Rounds
 from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.encode.tasks import FOREVER, Encoded, Task, columns
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import Chain, Violation
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, real_time
 from weaklink.checker.explain.explain import anomaly_of, explain
-from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, fitting, tag
+from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model, tag
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
-from weaklink.checker.search.budget import DEFAULT_MEMORY_LIMIT
 from weaklink.checker.search.common import Meter, Progress
-from weaklink.checker.search.decide import Deciding, KeyVerdict, decide, verdict_of
-from weaklink.checker.search.rounds import Rounds
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import (
     INVALID,
@@ -128,7 +128,7 @@ class _Judging:
         self._encoded, self._stretched = encoded, stretched
         self._bounds = bounds
         fs = [[task.f for task in tasks] for tasks in encoded.tasks]
-        self._models = [fitting(Kv(), asked) for asked in fs]
+        self._models = [Kv().of(asked) for asked in fs]
         self._chains = [
             _chain(model, tasks, history)
             for model, tasks in zip(self._models, encoded.tasks, strict=True)
@@ -278,7 +278,7 @@ class _Judging:
         return replace(anomaly, headline=said)
 
 
-def _chain(model: Any, tasks: Sequence[Task], history: History) -> Chain | None:
+def _chain(model: Model, tasks: Sequence[Task], history: History) -> Chain | None:
     """The order of a key's versions where it is known."""
     if append_only.is_fit(model, tasks):
         chain = append_only.chain(model, tasks)
@@ -414,7 +414,7 @@ def tell_back(history: History, first: Task, second: Task) -> tuple[Task, Explan
 # A register's versions in the order that its system says: `position` in every answer.
 
 
-def by_position(model: Any, tasks: Sequence[Task], history: History) -> Chain | None:
+def by_position(model: Model, tasks: Sequence[Task], history: History) -> Chain | None:
     """The chain of a register with unique values, by the positions of its answers; a write without
     an answer stands where it was first seen. None where they do not say, or cannot be: the order
     is the system's word, and a reason to believe a history, not to disbelieve it."""
@@ -462,11 +462,11 @@ def _laid(tasks: Sequence[Task], changes: dict[Any, Task], order: list[Any]) -> 
 # A model whose reads may see one of the last few states.
 
 
-class Recent:
+class Recent(Model):
     """Another model, of which a read may be answered from any of the last `versions` + 1 states.
     All other operations work on the newest."""
 
-    def __init__(self, model: Any, versions: int) -> None:
+    def __init__(self, model: Model, versions: int) -> None:
         self._model, self._versions = model, versions
         self.fs = model.fs
 
@@ -490,7 +490,7 @@ class Recent:
         return OBSERVER if is_plain else UPDATE
 
 
-def telling(model: Any, tasks: Sequence[Task]) -> list[Task]:
+def telling(model: Model, tasks: Sequence[Task]) -> list[Task]:
     """The tasks that can make a difference. A refused compare-and-set that does not say what it saw
     says nothing here. A write of a register that has no answer, and whose value nobody saw, may not
     have happened; that it did could only make reads staler."""

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.model import freeze, tag
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result

@@ -10,7 +10,7 @@ import sys
 import msgspec
 
 from weaklink.checker.online import Online
-from weaklink.checker.search.processes import spawn
+from weaklink.checker.processes import spawn
 from weaklink.harness.contracts.checker import Alarm
 from weaklink.harness.history import encode
 from weaklink.harness.op import Op

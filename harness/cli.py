@@ -693,7 +693,7 @@ def _run(arguments: Sequence[str] | None) -> int:
         command = get_command(app)
         words = list(sys.argv[1:] if arguments is None else arguments)
         with command.make_context("weaklink", words) as context:
-            from weaklink.checker.search.budget import tell_compiling
+            from weaklink.checker.budget import tell_compiling
 
             tell_compiling(_say_compiling)
             code = command.invoke(context)

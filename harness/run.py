@@ -311,7 +311,7 @@ def check_all(
 ) -> dict[str, Result]:
     """Every checker's result, each within its own time limit; a checker that crashes is unknown,
     with the crash as its cause."""
-    from weaklink.checker.search.budget import DEFAULT_TIME_LIMIT, advised, default_budget
+    from weaklink.checker.budget import DEFAULT_TIME_LIMIT, advised, default_budget
 
     results: dict[str, Result] = {}
     for name, checker in checkers.items():

@@ -224,7 +224,7 @@ print(json.dumps([
 REPORT = """
 import json, pathlib, resource, sys, time
 from weaklink.checker.etcd.replay import judge
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.readers.etcd import opened
 with opened(pathlib.Path(sys.argv[1])) as report:
     result = judge(report, Unlimited())

@@ -15,7 +15,7 @@ from weaklink.checker.encode import kinds
 from weaklink.checker.encode.kinds import Coded, Keys, Objects
 from weaklink.checker.encode.tasks import Encoded, Event, Tasks, in_turn
 from weaklink.checker.kernels import sort
-from weaklink.checker.model import COMPARED, DIFFERED, READS, freeze, tag, unfit
+from weaklink.checker.model import DIFFERED, READS, Model, freeze, tag, unfit
 from weaklink.checker.models.register import refused_cas
 from weaklink.harness.columns import ABSENT, MOST, NULL, HistoryColumns, coded, decoded, plain
 from weaklink.harness.history import History
@@ -28,11 +28,11 @@ _LATE = 1 << 60  # times from here on do not fit
 _AS_THEY_STAND = np.zeros(0, np.int64)
 
 
-def by_columns(history: History, model: Any, split: str | None, early: int = 0) -> Encoded | None:
+def by_columns(history: History, model: Model, split: str | None, early: int = 0) -> Encoded | None:
     """Encode a history; None where something is unfit, which is for the loop to say."""
-    is_joined = getattr(model, "keyed", False) and not split
+    is_joined = model.keyed and not split
     whose = kinds.OF_KEY if is_joined else kinds.OF_NOBODY
-    if getattr(model, "owned", False):
+    if model.owned:
         if is_joined:
             return None
         whose = kinds.OF_PROCESS
@@ -71,8 +71,8 @@ def by_columns(history: History, model: Any, split: str | None, early: int = 0) 
             refusing.append(of_key.with_classes(classes.replaced(_ASK, model.refused)))
         keys = [key for key, of_key in zip(keys, refusing, strict=True) if len(of_key)]
         tasks = tuple([of_key for of_key in refusing if len(of_key)])
-    are_texts = not getattr(model, "texts", ()) or objects.texts is not None
-    if (hasattr(model, "unfit") or not are_texts) and any(
+    are_texts = not model.texts or objects.texts is not None
+    if (model.defines(Model.unfit) or not are_texts) and any(
         unfit(model, of_key.classes) for of_key in tasks
     ):
         return None
@@ -80,28 +80,24 @@ def by_columns(history: History, model: Any, split: str | None, early: int = 0) 
     return Encoded(tuple(named), tasks, operations, oks)
 
 
-def _meaning(source: Kinds | HistoryColumns, model: Any) -> tuple[dict[str, int], sort.Meaning]:
+def _meaning(source: Kinds | HistoryColumns, model: Model) -> tuple[dict[str, int], sort.Meaning]:
     """The model's names for what is done, by number; and what the columns mean to it."""
-    known, aliases = getattr(model, "fs", None), getattr(model, "aliases", {})
-    echoes: frozenset[str] = getattr(model, "echoes", frozenset())
-    repeats: frozenset[str] = getattr(model, "repeats", frozenset())
-    tell = getattr(model, "refused", None)
-    is_alike = getattr(tell, "__func__", None) is refused_cas
-    texts: frozenset[str] = getattr(model, "texts", frozenset())
+    known, echoes, repeats, texts = model.fs, model.echoes, model.repeats, model.texts
+    is_alike = getattr(model.refused, "__func__", None) is refused_cas
     names: dict[str, int] = {}
     rows = []
     for word in source.fs:
-        f = aliases.get(word, word)
+        f = model.aliases.get(word, word)
         if known is not None and f not in known:
             rows.append((-1, -1, sort.FREE, 0))
             continue
         number, refused = names.setdefault(f, len(names)), -1
-        if tell is not None and (f == "cas" or not is_alike):
+        if model.defines(Model.refused) and (f == "cas" or not is_alike):
             refused = names.setdefault("refused" if is_alike else _ASK + f, len(names))
         echo = sort.FREE if f not in echoes else sort.SEEN if f in READS else sort.ALIKE
         echo = sort.REPEATED if f in repeats else echo
         rows.append((number, refused, echo, 0 if f not in texts else 2 if f == "cas" else 1))
-    compared = getattr(model, "refusals", COMPARED)
+    compared = model.refusals
     telling = [
         (int(error in compared), int(error is None and DIFFERED in compared), 0, 0)
         for error in source.errors

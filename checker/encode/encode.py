@@ -8,9 +8,9 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.encode.tasks import FOREVER, LOST, Encoded, Event, Head, Tasks, in_turn
-from weaklink.checker.explain import wording
-from weaklink.checker.model import COMPARED, DIFFERED, READS, UNKNOWN, freeze, tag, unfit
+from weaklink.checker import wording
+from weaklink.checker.encode.tasks import FOREVER, LOST, Encoded, Event, Tasks, in_turn
+from weaklink.checker.model import DIFFERED, READS, UNKNOWN, Head, Model, freeze, tag, unfit
 from weaklink.checker.search.kernel_choice import is_worth
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
@@ -22,7 +22,7 @@ class Unfit(Exception):
     """The history has something that the model has no meaning for."""
 
 
-def encode(history: History, model: Any, split: str | None, early: int = 0) -> Encoded:
+def encode(history: History, model: Model, split: str | None, early: int = 0) -> Encoded:
     """The history's operations as tasks, one list a key; reads as if they had been called `early`
     ns before they were. Raises Unfit where the model does not know an operation."""
     try:
@@ -37,11 +37,11 @@ def encode(history: History, model: Any, split: str | None, early: int = 0) -> E
         raise Unfit("a value in it is nested too deeply") from None
 
 
-def one_by_one(history: History, model: Any, split: str | None, early: int = 0) -> Encoded:
+def one_by_one(history: History, model: Model, split: str | None, early: int = 0) -> Encoded:
     """Encode a history by a plain loop, which says what is unfit."""
     ops, partner = history.ops, history.partner
     oks = 0
-    heads = _Heads(model, is_joined=not split and getattr(model, "keyed", False))
+    heads = _Heads(model, is_joined=not split and model.keyed)
     keys: dict[Any, _Key] = {}
     seen: set[Any] = set()
     plain, differ = _PLAIN, heads.differ
@@ -101,10 +101,10 @@ def one_by_one(history: History, model: Any, split: str | None, early: int = 0) 
     return Encoded(tuple([key.key for key in present]), tasks, len(history.invoked), oks)
 
 
-def unanswered(history: History, model: Any, ats: Iterable[int]) -> dict[int, Head]:
+def unanswered(history: History, model: Model, ats: Iterable[int]) -> dict[int, Head]:
     """What the operations invoked at these places would be to a model if they had no answers.
     Those that would mean nothing to it are left out."""
-    heads = _Heads(model, is_joined=getattr(model, "keyed", False))
+    heads = _Heads(model, is_joined=model.keyed)
     asked = {}
     for at in ats:
         with suppress(Unfit):
@@ -138,15 +138,15 @@ _ODD: Any = object()
 class _Heads:
     """What operations are to a model."""
 
-    def __init__(self, model: Any, *, is_joined: bool) -> None:
+    def __init__(self, model: Model, *, is_joined: bool) -> None:
         self._model = model
-        self._fs = getattr(model, "fs", None)
-        self._aliases = getattr(model, "aliases", {})
-        self._is_owned = getattr(model, "owned", False)
+        self._fs = model.fs
+        self._aliases = model.aliases
+        self._is_owned = model.owned
         self.is_joined = is_joined
         self.differ = is_joined or self._is_owned  # though named alike
         # the operations that are, where they are answered, what they are named
-        self._repeats: frozenset[str] = getattr(model, "repeats", frozenset())
+        self._repeats = model.repeats
         fs = frozenset() if self._fs is None or self.differ else frozenset(self._fs)
         self._direct: frozenset[str] = fs - self._aliases.keys() - self._repeats - {"cas"}
 
@@ -209,7 +209,7 @@ def _plainly(value: Any) -> Any:
     return tuple(value) if _PLAIN.issuperset(map(type, value)) else _ODD
 
 
-def _meaningful(model: Any, encoded: Encoded) -> Encoded:
+def _meaningful(model: Model, encoded: Encoded) -> Encoded:
     """Return what was encoded. Raises Unfit for an operation that means nothing: the model says so,
     or its answer is not that of what was asked."""
     for tasks in encoded.tasks:
@@ -220,9 +220,9 @@ def _meaningful(model: Any, encoded: Encoded) -> Encoded:
     return encoded
 
 
-def meaningless(model: Any, heads: Sequence[Head]) -> tuple[int, str] | None:
+def meaningless(model: Model, heads: Sequence[Head]) -> tuple[int, str] | None:
     """The place of the first head that means nothing, and why it does."""
-    echoes: frozenset[str] = getattr(model, "echoes", frozenset())
+    echoes = model.echoes
     odd = [
         c
         for c, (f, value, result) in enumerate(heads)
@@ -256,17 +256,17 @@ def join(key: Any, head: tuple[str, Any, Any]) -> tuple[str, Any, Any]:
     return f, (key, value), result if result is UNKNOWN else (key, result)
 
 
-def known(model: Any) -> str:
+def known(model: Model) -> str:
     """The operations that a model knows, in words: "append, read (or get)"."""
     also: dict[str, list[str]] = {}
-    for word, f in sorted(getattr(model, "aliases", {}).items()):
+    for word, f in sorted(model.aliases.items()):
         also.setdefault(f, []).append(word)
     return ", ".join(
-        f"{f} (or {' or '.join(also[f])})" if f in also else f for f in sorted(model.fs)
+        f"{f} (or {' or '.join(also[f])})" if f in also else f for f in sorted(model.fs or ())
     )
 
 
-def refused(f: str, value: Any, done: Any, model: Any) -> tuple[str, Any, Any] | None:
+def refused(f: str, value: Any, done: Any, model: Model) -> tuple[str, Any, Any] | None:
     """What a refusal tells: only one by comparison tells anything, or one that the model knows (a
     busy replica or another version says nothing about the value). One without a reason is one by
     comparison where it says what it saw."""
@@ -274,13 +274,10 @@ def refused(f: str, value: Any, done: Any, model: Any) -> tuple[str, Any, Any] |
     code = error[0] if isinstance(error, (list, tuple)) and error else error
     if code is UNSET or code is None:
         code = None if done.observed is UNSET else DIFFERED
-    tell = getattr(model, "refused", None)
-    known = getattr(model, "refusals", COMPARED)
-    if tell is None or not isinstance(code, str | None) or code not in known:
+    if not isinstance(code, str | None) or code not in model.refusals:
         return None
     observed = UNKNOWN if done.observed is UNSET else freeze(done.observed)
-    refusal: tuple[str, Any, Any] | None = tell(f, value, observed)
-    return refusal
+    return model.refused(f, value, observed)
 
 
 class _Key:

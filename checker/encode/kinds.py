@@ -8,8 +8,8 @@ from typing import Any, overload
 
 import numpy as np
 
-from weaklink.checker.encode.tasks import Head, Tasks
-from weaklink.checker.model import UNKNOWN, tag
+from weaklink.checker.encode.tasks import Tasks
+from weaklink.checker.model import UNKNOWN, Head, tag
 from weaklink.harness.columns import ABSENT, MOST, NULL, coded, decoded, plain
 
 # Rows: f, the argument and the result as a HistoryColumns has them, whose it is, the number of its

@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.model import BLIND, tag
+from weaklink.checker.model import BLIND, Model, tag
 from weaklink.checker.models.kv import KvAppend
 
 
@@ -54,7 +54,7 @@ class LiveTexts(KvAppend):
         return at < len(self._sought) and self._sought[at].startswith(text)
 
 
-def live(model: Any, tasks: Iterable[Task]) -> Any:
+def live(model: Model, tasks: Iterable[Task]) -> Any:
     """The model, for these tasks only: of a store of strings one with few states."""
     return LiveTexts(tasks) if type(model) is KvAppend else model
 

@@ -7,7 +7,7 @@ from typing import Any, overload
 
 from msgspec import Struct
 
-from weaklink.checker.model import tag
+from weaklink.checker.model import Head, tag
 from weaklink.harness.op import INFO, Op
 
 FOREVER = 1 << 62  # the return of what may yet take effect
@@ -52,8 +52,6 @@ def known_at(task: Task, end: int) -> Task:
     """The task as it was known at rank `end`."""
     return task if task.ret <= end else forget(task)
 
-
-Head = tuple[str, Any, Any]  # f, argument, result
 
 _FULL = {"call": "int64", "ret": "int64", "class_of": "int32", "at": "int64"}
 

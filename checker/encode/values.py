@@ -17,12 +17,11 @@ from weaklink.checker.encode.tasks import (
     READ,
     REFUSED,
     WRITE,
-    Head,
     Task,
     Tasks,
     columns,
 )
-from weaklink.checker.model import UNKNOWN, same, tag
+from weaklink.checker.model import UNKNOWN, Head, Model, same, tag
 from weaklink.checker.models.register import CasRegister, Register
 from weaklink.checker.search.kernel_choice import is_worth
 
@@ -49,7 +48,7 @@ class Numbers(Struct, frozen=True):
 class Values:
     """Tasks with their kinds and values; the lists have a place for each task."""
 
-    def __init__(self, model: Any, tasks: Tasks, numbers: Numbers) -> None:
+    def __init__(self, model: Model, tasks: Tasks, numbers: Numbers) -> None:
         self.model = model
         self.tasks = tasks
         self.count = numbers.count
@@ -108,7 +107,7 @@ class Values:
         return int((self.arrays[2] >= 0).sum()) < numbers.written
 
 
-def prepare(model: Any, tasks: Sequence[Task]) -> Values | None:
+def prepare(model: Model, tasks: Sequence[Task]) -> Values | None:
     """The tasks of a register with unique values, or None where they are not that."""
     if type(model) not in (Register, CasRegister):
         return None
@@ -117,7 +116,7 @@ def prepare(model: Any, tasks: Sequence[Task]) -> Values | None:
     return values if values.are_unique() else None
 
 
-def numbers_of(model: Any, tasks: Tasks) -> Numbers:
+def numbers_of(model: Model, tasks: Tasks) -> Numbers:
     """The numbers of a register's classes, which are worked out once."""
     initial, classes = model.initial()[0], tasks.classes
     if tasks.numbers is None or tasks.numbers[0] != tag(initial):

@@ -28,11 +28,11 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER, Task
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import lookalike, say
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time
-from weaklink.checker.model import UNKNOWN, same, tag
+from weaklink.checker.model import UNKNOWN, Model, same, tag
 from weaklink.checker.models.number import Counter
 from weaklink.checker.models.queue import AppendList
 from weaklink.checker.search.common import halving
@@ -62,7 +62,7 @@ class Chain(Struct):
     readers: dict[int, list[Task]]
 
 
-def is_fit(model: Any, tasks: Sequence[Task]) -> bool:
+def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     """Whether these tasks are of a key that only grows, as this file means it."""
     if type(model) is AppendList:
         elements = [tag(task.value) for task in tasks if task.f == "append"]
@@ -82,7 +82,7 @@ def _is_number(task: Task) -> bool:
 
 
 def first_violation(
-    model: Any, tasks: Sequence[Task], slack: int = 0
+    model: Model, tasks: Sequence[Task], slack: int = 0
 ) -> Generator[None, None, int | None]:
     """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
     every look at a prefix. With `slack` a read may be so many changes behind."""
@@ -93,14 +93,14 @@ def first_violation(
     return first
 
 
-def violation(model: Any, tasks: Sequence[Task], end: int, slack: int = 0) -> Violation | None:
+def violation(model: Model, tasks: Sequence[Task], end: int, slack: int = 0) -> Violation | None:
     """Why the prefix up to rank `end` has no order, or None. What returned later may not have
     happened, and if it did, then with the same answer."""
     laid = chain(model, tasks, end)
     return laid if isinstance(laid, Violation) else ordered(laid, end, slack)
 
 
-def chain(model: Any, tasks: Sequence[Task], end: int = FOREVER - 1) -> Chain | Violation:
+def chain(model: Model, tasks: Sequence[Task], end: int = FOREVER - 1) -> Chain | Violation:
     """The places of a key that only grows, or why there are none."""
     known = [task for task in tasks if task.call <= end]
     return _list(known, end) if type(model) is AppendList else _number(known, end)

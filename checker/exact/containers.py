@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task, columns, known_at
 from weaklink.checker.exact import lifetimes
 from weaklink.checker.exact.lifetimes import (
@@ -23,9 +24,9 @@ from weaklink.checker.exact.lifetimes import (
     Violation,
 )
 from weaklink.checker.exact.unique_values import UNDECIDED
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import lookalike, say
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time, real_time_edges
+from weaklink.checker.model import Model
 from weaklink.checker.search.common import finished
 from weaklink.checker.search.kernel_choice import is_worth
 from weaklink.harness.contracts.checker import Edge
@@ -184,17 +185,17 @@ class Monitor:
     """An exact algorithm (see checker/exact/registry.py) for one model, given its rules for lives.
     So `few` are judged in plain Python; None: as many as that is sooner done for."""
 
-    def __init__(self, model: Any, rules: Rules, few: int | None = None) -> None:
+    def __init__(self, model: type[Model], rules: Rules, few: int | None = None) -> None:
         self._model = model
         self.rules = rules
         self._few = few
 
-    def is_fit(self, model: Any, tasks: Sequence[Task]) -> bool:
+    def is_fit(self, model: Model, tasks: Sequence[Task]) -> bool:
         """Whether no value is put in twice."""
         return type(model) is self._model and lifetimes.is_unique(model, tasks)
 
     def first_violation(
-        self, model: Any, tasks: Sequence[Task]
+        self, model: Model, tasks: Sequence[Task]
     ) -> Generator[None, None, int | None]:
         """The rank of the return that ends the shortest prefix with a violation, or None, or
         UNDECIDED where there were too many ways in which takes without an answer may have taken
@@ -221,7 +222,7 @@ class Monitor:
                 high = middle
         return ends[low]
 
-    def violation(self, model: Any, tasks: Sequence[Task], end: int) -> Violation | None:
+    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Violation | None:
         """Why the prefix up to rank `end` has no order, or None."""
         box = lifetimes.read(model, tasks)
         rank, v = _phantom(box)

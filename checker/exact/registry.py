@@ -17,6 +17,7 @@ from weaklink.checker.exact import (
 )
 from weaklink.checker.exact.containers import Monitor, Rules
 from weaklink.checker.explain.core import Explanation
+from weaklink.checker.model import Model
 from weaklink.checker.models.queue import FifoQueue, PriorityQueue, Stack
 from weaklink.harness.history import History
 
@@ -30,18 +31,18 @@ PRIORITY_QUEUE = Monitor(
 class Judge(Protocol):
     """The contract, which a module fulfils."""
 
-    def is_fit(self, model: Any, tasks: Sequence[Task]) -> bool:
+    def is_fit(self, model: Model, tasks: Sequence[Task]) -> bool:
         """Whether it can decide these tasks; false at once for a model that it is not for."""
         ...
 
     def first_violation(
-        self, model: Any, tasks: Sequence[Task]
+        self, model: Model, tasks: Sequence[Task]
     ) -> Generator[None, None, int | None]:
         """The rank of the return that ends the shortest prefix with a violation, or None where the
         key is linearizable; UNDECIDED where it needs a search after all. Yields now and then."""
         ...
 
-    def violation(self, model: Any, tasks: Sequence[Task], end: int) -> Any:
+    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Any:
         """Why the prefix up to rank `end` has no order, or None."""
         ...
 
@@ -68,6 +69,6 @@ EXACT = (
 )
 
 
-def find(model: Any, tasks: Sequence[Task]) -> Exact | None:
+def find(model: Model, tasks: Sequence[Task]) -> Exact | None:
     """The exact algorithm that decides these tasks, or None where they need a search."""
     return next((exact for exact in EXACT if exact.judge.is_fit(model, tasks)), None)

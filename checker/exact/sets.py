@@ -15,11 +15,11 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import failed, lookalike, say
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time_edges
-from weaklink.checker.model import freeze, tag
+from weaklink.checker.model import Model, freeze, tag
 from weaklink.checker.models.queue import Set, elements
 from weaklink.checker.search.common import halving
 from weaklink.harness.contracts.checker import Edge
@@ -39,7 +39,7 @@ class Violation(Struct, frozen=True):
     whole: bool
 
 
-def is_fit(model: Any, tasks: Sequence[Task]) -> bool:
+def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     """Whether these tasks are of a set as this file means it."""
     if type(model) is not Set:
         return False
@@ -57,7 +57,7 @@ def is_fit(model: Any, tasks: Sequence[Task]) -> bool:
     return len(added) == adds and not (is_read and is_removed)
 
 
-def first_violation(model: Any, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
     """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
     every look at a prefix, or at an element."""
     if _is_whole(tasks):
@@ -109,7 +109,7 @@ def _by_element(tasks: Sequence[Task]) -> dict[Any, list[Task]]:
     return groups
 
 
-def violation(model: Any, tasks: Sequence[Task], end: int) -> Violation | None:
+def violation(model: Model, tasks: Sequence[Task], end: int) -> Violation | None:
     """Why the prefix up to rank `end` has no order, or None."""
     if _is_whole(tasks):
         bad = Levels(tasks).wrong(end)

@@ -9,15 +9,14 @@ the second id is not known to have been given out: its operation may not have ha
 from __future__ import annotations
 
 from collections.abc import Generator, Hashable, Sequence
-from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, explanation_of
-from weaklink.checker.model import tag
+from weaklink.checker.model import Model, tag
 from weaklink.checker.models.number import UniqueIds
 from weaklink.harness.history import History
 
@@ -30,19 +29,19 @@ class Twice(Struct, frozen=True):
     kind: str = "given twice"
 
 
-def is_fit(model: Any, tasks: Sequence[Task]) -> bool:
+def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     """Whether these tasks are those of something that gives out ids."""
     return type(model) is UniqueIds
 
 
-def first_violation(model: Any, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
     """The rank of the first return of an id that had been given out, or None. Never yields."""
     duplicate = twice(tasks)
     return None if duplicate is None else duplicate.second.ret
     yield
 
 
-def violation(model: Any, tasks: Sequence[Task], end: int) -> Twice | None:
+def violation(model: Model, tasks: Sequence[Task], end: int) -> Twice | None:
     """The id that was given out twice in the prefix up to rank `end`, or None."""
     duplicate = twice(tasks)
     return duplicate if duplicate is not None and duplicate.second.ret <= end else None

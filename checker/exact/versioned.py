@@ -32,14 +32,14 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import DOUBLED, PHANTOM, Chain, ordered
 from weaklink.checker.exact.unique_values import UNDECIDED, first_of
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, explanation_of
-from weaklink.checker.model import UNKNOWN, same, tag
+from weaklink.checker.model import UNKNOWN, Model, same, tag
 from weaklink.checker.models.register import VersionedRegister, is_pair, version_in
 from weaklink.harness.history import History
 
@@ -61,7 +61,7 @@ class Violation(Struct, frozen=True):
     version: int
 
 
-def is_fit(model: Any, tasks: Sequence[Task]) -> bool:
+def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     """Whether these tasks are of a versioned register of which every answered write tells the
     version that it made."""
     if type(model) is not VersionedRegister:
@@ -69,7 +69,7 @@ def is_fit(model: Any, tasks: Sequence[Task]) -> bool:
     return all(version_in(t.result) is not None for t in tasks if t.must and t.f == "write")
 
 
-def first_violation(model: Any, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
     """The rank of the return that ends the shortest prefix with a violation, or None; UNDECIDED:
     see the module. Yields after every look at a prefix."""
     end = yield from first_of(_Prefixes(model, tasks))
@@ -77,7 +77,7 @@ def first_violation(model: Any, tasks: Sequence[Task]) -> Generator[None, None, 
 
 
 class _Prefixes:
-    def __init__(self, model: Any, tasks: Sequence[Task]) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
         self._model, self._tasks = model, tasks
         self.ends = sorted(task.ret for task in tasks if task.must)
 
@@ -90,7 +90,7 @@ class _Prefixes:
 
 
 def violation(
-    model: Any, tasks: Sequence[Task], end: int
+    model: Model, tasks: Sequence[Task], end: int
 ) -> Violation | append_only.Violation | None:
     """Why the prefix up to rank `end` has no order, or None. What returned later may not have
     happened, and if it did, then with the same answer."""
@@ -100,7 +100,7 @@ def violation(
     return None if isinstance(verdict, int) else verdict
 
 
-def _fewest(model: Any, known: list[Task], smallest: Violation, end: int) -> Violation:
+def _fewest(model: Model, known: list[Task], smallest: Violation, end: int) -> Violation:
     """Reduce a refusal's violation to the operations that it needs: those that made the versions up
     to that of the refusal, or saw them. Each other operation is left out by way of trial, many at a
     time first."""
@@ -120,7 +120,7 @@ def _fewest(model: Any, known: list[Task], smallest: Violation, end: int) -> Vio
 
 
 def judge(
-    model: Any, tasks: Sequence[Task], end: int
+    model: Model, tasks: Sequence[Task], end: int
 ) -> Violation | append_only.Violation | int | None:
     """Why the prefix up to rank `end` has no order, None where it has one, or UNDECIDED."""
     versions = Versions(model, [task for task in tasks if task.call <= end], end)
@@ -140,7 +140,7 @@ def judge(
 class Versions:
     """The operations of a prefix by the versions that they made or saw."""
 
-    def __init__(self, model: Any, known: Sequence[Task], end: int) -> None:
+    def __init__(self, model: Model, known: Sequence[Task], end: int) -> None:
         self.wrong: Violation | None = None
         self.is_free = False  # whether writes without an answer could have been chosen otherwise
         self._end = end

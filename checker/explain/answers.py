@@ -16,21 +16,20 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
-from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker import wording
+from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import unanswered
 from weaklink.checker.encode.string_abstraction import live
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.minimize import MOST_IDLE, without_idle
-from weaklink.checker.model import OBSERVER, UNKNOWN, fitting
+from weaklink.checker.model import OBSERVER, UNKNOWN, Model, is_bundled
 from weaklink.checker.models.lock import FencedLock, LeasedLock
 from weaklink.checker.models.register import VersionedRegister
 from weaklink.checker.search.common import SLICE
-from weaklink.checker.search.decide import now
 from weaklink.harness.contracts.checker import Anomaly, Budget
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
@@ -47,7 +46,7 @@ class Answers:
     by `at`. `model` is as the user gave it, since failed operations may change which one fits."""
 
     def __init__(
-        self, history: History, model: Any, tasks: Sequence[Task], last: Task, budget: Budget
+        self, history: History, model: Model, tasks: Sequence[Task], last: Task, budget: Budget
     ) -> None:
         self._history, self._model, self._last, self._budget = history, model, last, budget
         self._tasks = {task.at: task for task in tasks if task.call <= last.ret}
@@ -90,25 +89,24 @@ class Answers:
         # Which model fits a key depends on what was done with it, and so on what failed.
         sure = {self._tasks[at].f for at in kept if at in self._tasks}
         fs = self._fs | {head[0] for at, head in self._failed.items() if at not in kept}
-        models = (fitting(self._model, some) for some in (fs, *({*sure, f} for f in sorted(fs))))
+        models = (self._model.of(some) for some in (fs, *({*sure, f} for f in sorted(fs))))
         return all(self._has_no_order(one, kept) for one in {type(m): m for m in models}.values())
 
-    def _has_no_order(self, model: Any, kept: set[int]) -> bool:
+    def _has_no_order(self, model: Model, kept: set[int]) -> bool:
         try:
             tasks = _ranked(list(self._with_only(model, kept)))
             if len(tasks) <= MOST_IDLE and len({(t.f, t.value) for t in tasks}) <= FEW_KINDS:
                 tasks = without_idle(model, tasks, [model.initial()])
             verdict, spent = now(live(model, tasks), tasks, SLICES)
         except Exception:
-            if type(model).__module__.startswith("weaklink."):
+            if is_bundled(model):
                 raise
             return False  # a user's model need not know UNKNOWN if all operations have answers
         self._work -= spent * SLICE
         return verdict is not None and not verdict.valid
 
-    def _with_only(self, model: Any, kept: set[int]) -> Iterator[Task]:
+    def _with_only(self, model: Model, kept: set[int]) -> Iterator[Task]:
         """The tasks with only these answers. What only observes is nothing without its answer."""
-        kind = getattr(model, "kind", None)
         free = [
             Task(task.f, task.value, UNKNOWN, task.call, FOREVER, at)
             for at, task in self._tasks.items()
@@ -117,8 +115,8 @@ class Answers:
         for at, head in self._failed.items():
             if at not in kept:
                 free.append(Task(*head, self._call(at), FOREVER, at))
-        free = [task for task in free if model is self._model or task.f in model.fs]
-        yield from (t for t in free if kind is None or kind(t.f, t.value, UNKNOWN) != OBSERVER)
+        free = [task for task in free if model is self._model or task.f in (model.fs or ())]
+        yield from (t for t in free if model.kind(t.f, t.value, UNKNOWN) != OBSERVER)
         yield from (known_at(self._tasks[at], self._last.ret) for at in kept & self._tasks.keys())
 
     def _call(self, at: int) -> int:
@@ -135,7 +133,7 @@ class Answers:
         return sorted((times[partner[t.at]], t.ret) for t in self._tasks.values() if t.must)
 
 
-def _failures(history: History, model: Any, last: Task) -> Iterator[int]:
+def _failures(history: History, model: Model, last: Task) -> Iterator[int]:
     """The operations on the same object that failed."""
     ops, partner, key = history.ops, history.partner, history.ops[last.at].key
     if history.sheet is None:
@@ -144,7 +142,7 @@ def _failures(history: History, model: Any, last: Task) -> Iterator[int]:
         ends = (history.type_code == TYPES.index(FAIL)).nonzero()[0].tolist()
     for at in (partner[end] for end in ends if partner[end] >= 0):
         op = ops[at]
-        if op.is_client and (op.key == key or getattr(model, "keyed", False)):
+        if op.is_client and (op.key == key or model.keyed):
             yield at
 
 
@@ -164,7 +162,7 @@ def _ranked(tasks: list[Task]) -> list[Task]:
 # Naming the answers in an anomaly.
 
 
-def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: Any) -> Anomaly:
+def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: Model) -> Anomaly:
     """The anomaly with every operation (by `at`) whose answer it rests on. Where they are too many
     to list, a note says of which kinds they are."""
     if len(needed) > MOST_WORK:  # too many even to look at
@@ -189,10 +187,10 @@ def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: A
     )
 
 
-def _no_echo(history: History, model: Any, needed: Collection[int]) -> set[int]:
+def _no_echo(history: History, model: Model, needed: Collection[int]) -> set[int]:
     """Where all these increments were answered with their own amounts: one (by `at`) that was not.
     It shows that answers are the new number, and do not just repeat the amount."""
-    amounts: Collection[str] = () if hasattr(model, "repeats") else getattr(model, "amounts", ())
+    amounts = model.amounts - model.repeats
     ops, partner = history.ops, history.partner
 
     def answered(ats: Iterable[int]) -> Iterator[tuple[int, bool]]:
@@ -207,7 +205,7 @@ def _no_echo(history: History, model: Any, needed: Collection[int]) -> set[int]:
 
 
 def hidden_answers(
-    history: History, model: Any, tasks: Sequence[Task], anomaly: Anomaly
+    history: History, model: Model, tasks: Sequence[Task], anomaly: Anomaly
 ) -> Iterator[str]:
     """The numbers, versions and tokens that a row shows as a mere "ok", since they equal the
     argument."""

@@ -20,7 +20,7 @@ from msgspec import Struct
 from weaklink.checker.encode.tasks import Task, classes, until
 from weaklink.checker.explain import illegal_step
 from weaklink.checker.explain.core import Explanation
-from weaklink.checker.model import OBSERVER, tag
+from weaklink.checker.model import OBSERVER, Model, tag
 from weaklink.checker.search.state_table import Table
 from weaklink.harness.contracts.checker import Attempt, Budget, Refusal, Step
 from weaklink.harness.history import History
@@ -64,7 +64,7 @@ class Stop(Struct, frozen=True):
 
 def how_far(
     history: History,
-    model: Any,
+    model: Model,
     tasks: Sequence[Task],
     end: int,
     story: Explanation,
@@ -118,7 +118,7 @@ class _Problem(Struct, frozen=True):
     whole: bool = False
 
 
-def _writers(model: Any, tasks: Sequence[Task]) -> int:
+def _writers(model: Model, tasks: Sequence[Task]) -> int:
     """How many tasks change the state."""
     heads, class_of = classes(tasks)
     kinds = Table(model, heads).kinds
@@ -126,7 +126,7 @@ def _writers(model: Any, tasks: Sequence[Task]) -> int:
 
 
 def _attempts(
-    history: History, model: Any, problem: _Problem, budget: Budget
+    history: History, model: Model, problem: _Problem, budget: Budget
 ) -> tuple[Attempt, ...]:
     """The longest partial orders, different by where and in which state they stop; none where an
     order is found, or that takes too long."""
@@ -149,13 +149,15 @@ def _length(way: Way) -> int:
     return way.placed.bit_count()
 
 
-def _attempt(history: History, model: Any, problem: _Problem, stop: Stop, reach: Reach) -> Attempt:
+def _attempt(
+    history: History, model: Model, problem: _Problem, stop: Stop, reach: Reach
+) -> Attempt:
     """Describe in words how far an order came, and why it stops there."""
     tasks = problem.tasks
     ways = stop.way.steps()
     left = max(len(ways) - MOST_STEPS, 0)
     states = [ways[left - 1].state if left else reach.start, *(w.state for w in ways[left:])]
-    shown = [illegal_step.shown(model, state) for state in states]
+    shown = [model.show(state) for state in states]
     steps = tuple(
         Step(history.index(tasks[way.task].at), before, after)
         for way, before, after in zip(ways[left:], shown, shown[1:], strict=False)
@@ -187,7 +189,7 @@ def _refused_before(
 
 
 def _refusals(
-    model: Any, tasks: Sequence[Task], stop: Stop, reach: Reach
+    model: Model, tasks: Sequence[Task], stop: Stop, reach: Reach
 ) -> Iterator[tuple[int, str]]:
     """The tasks that could come next, each with the reason why it cannot; the one that must return
     comes first."""
@@ -200,7 +202,7 @@ def _refusals(
     for i in others:
         after = reach.after(state, i)
         if after is not None:
-            effect = "no change" if tag(after) == tag(state) else illegal_step.shown(model, after)
+            effect = "no change" if tag(after) == tag(state) else model.show(after)
             yield i, f"could come, and lead to {effect}: what must come next is refused there, too"
 
 
@@ -208,7 +210,7 @@ class Reach:
     """What orders of some tasks can come to from one state."""
 
     def __init__(
-        self, model: Any, tasks: Sequence[Task], start: Any, late: Mapping[int, int]
+        self, model: Model, tasks: Sequence[Task], start: Any, late: Mapping[int, int]
     ) -> None:
         self._tasks = tasks
         self._model = model

@@ -13,10 +13,10 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import CAS, READ, REFUSED, WRITE, Task
 from weaklink.checker.encode.values import Values
 from weaklink.checker.exact import unique_values
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.core import CHAINED, Explanation, real_time
 from weaklink.checker.model import freeze, same
 from weaklink.harness.clock import show

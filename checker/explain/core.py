@@ -11,7 +11,7 @@ from weaklink.checker.encode.string_abstraction import live
 from weaklink.checker.encode.tasks import Task, classes
 from weaklink.checker.explain import verify_core
 from weaklink.checker.explain.relaxed_search import RelaxedSearch, Unsure
-from weaklink.checker.model import OBSERVER
+from weaklink.checker.model import OBSERVER, Model
 from weaklink.checker.search.state_table import Table
 from weaklink.harness.contracts.checker import Edge, Fold
 
@@ -28,7 +28,7 @@ class Core(Struct, frozen=True):
     moment: int = -1
 
 
-def contradicts(model: Any, core: Core) -> bool | None:
+def contradicts(model: Model, core: Core) -> bool | None:
     """Whether a core has no order, judged alone: by the plainest search, or where that takes too
     long, with what may have happened free to happen any number of times. None where that, too,
     takes too long, or does not say."""
@@ -36,7 +36,7 @@ def contradicts(model: Any, core: Core) -> bool | None:
     return _leniently(model, core) if verdict is None else verdict
 
 
-def _leniently(model: Any, core: Core) -> bool | None:
+def _leniently(model: Model, core: Core) -> bool | None:
     free = [task for task in core.tasks if task.at in core.optional]
     required = [task for task in core.tasks if task.at not in core.optional]
     observes = observing(model, core.tasks)
@@ -47,11 +47,10 @@ def _leniently(model: Any, core: Core) -> bool | None:
         return None
 
 
-def observing(model: Any, tasks: Sequence[Task]) -> Callable[[Task], bool]:
+def observing(model: Model, tasks: Sequence[Task]) -> Callable[[Task], bool]:
     """Tells of each of the tasks whether it never changes the state."""
-    kind = getattr(model, "kind", None)
-    if kind is not None:
-        return lambda task: bool(kind(task.f, task.value, task.result) == OBSERVER)
+    if model.defines(Model.kind):
+        return lambda task: model.kind(task.f, task.value, task.result) == OBSERVER
     heads, class_of = classes(tasks)
     kinds = Table(model, heads).kinds
     observers = {task.at for task, c in zip(tasks, class_of, strict=True) if kinds[c] == OBSERVER}

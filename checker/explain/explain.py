@@ -8,10 +8,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker import wording
+from weaklink.checker.decide.decide import KeyVerdict, now
 from weaklink.checker.encode.tasks import FOREVER, Task, columns, forget, until
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
-from weaklink.checker.explain import illegal_step, verify_core, wording
+from weaklink.checker.explain import verify_core
 from weaklink.checker.explain.answers import MOST_NAMED, Answers, hidden_answers, naming
 from weaklink.checker.explain.attempts import how_far
 from weaklink.checker.explain.contradiction import say, tell
@@ -25,12 +27,11 @@ from weaklink.checker.explain.core import (
 )
 from weaklink.checker.explain.headline import headline, increments, with_older_read
 from weaklink.checker.explain.minimize import shrink, without_idle
-from weaklink.checker.model import OBSERVER, UNKNOWN, fitting, same, tag, unseen
+from weaklink.checker.explain.unknown_start import From
+from weaklink.checker.model import OBSERVER, UNKNOWN, Model, Wrapper, same, tag, unseen
 from weaklink.checker.models.lock import FencedLock, fence
 from weaklink.checker.models.register import is_pair
-from weaklink.checker.search.decide import KeyVerdict, now
 from weaklink.checker.search.depth_first import states_since
-from weaklink.checker.search.unknown_start import From
 from weaklink.harness.contracts.checker import Anomaly, Budget, Edge, Fold
 from weaklink.harness.fault_interval import FaultInterval, fault_words
 from weaklink.harness.history import History
@@ -41,7 +42,7 @@ SLICES = 64  # of work to find out whether a violation rests on an answer that w
 
 def explain(
     history: History,
-    model: Any,
+    model: Model,
     key: Any,
     tasks: Sequence[Task],
     verdict: KeyVerdict,
@@ -49,7 +50,7 @@ def explain(
     budget: Budget,
 ) -> Anomaly:
     """The anomaly of an invalid key."""
-    given, model = model, fitting(model, [task.f for task in tasks])
+    given, model = model, model.of([task.f for task in tasks])
     fit = registry.find(model, tasks)
     values = None if fit else prepare(model, tasks)
     if fit is None and values is None:
@@ -71,7 +72,7 @@ def explain(
     else:
         prefix = until(tasks, verdict.end)
         story, verified = tell_searched(history, model, prefix, last, answers, budget)
-    starts = tuple(illegal_step.shown(model, state) for state in story.starts)
+    starts = tuple(model.show(state) for state in story.starts)
     tried = how_far(history, model, tasks, verdict.end, story, budget)
     tasks = list(tasks)
     story = with_older_read(history, model, tasks, story, last)
@@ -101,7 +102,7 @@ def _could_be(least: int, most: int) -> str:
 
 
 def _once_told(
-    model: Any, tasks: Sequence[Task], verdict: KeyVerdict, budget: Budget
+    model: Model, tasks: Sequence[Task], verdict: KeyVerdict, budget: Budget
 ) -> KeyVerdict:
     """Where the violation is complete for somebody who knows no answer before it is given. The
     searches know them all, and so may stop at the first of two transactions that each saw what the
@@ -130,7 +131,7 @@ def _once_told(
     return verdict
 
 
-def _is_unique(model: Any, story: Explanation) -> bool:
+def _is_unique(model: Model, story: Explanation) -> bool:
     """Whether the core of a register with unique values contradicts itself, with the same kind of
     violation."""
     values = prepare(model, story.judged)
@@ -139,7 +140,9 @@ def _is_unique(model: Any, story: Explanation) -> bool:
     return is_same and verify_core.has_no_order(model, story.judged) is not False
 
 
-def _is_alone(judge: Any, model: Any, story: Explanation, tasks: Sequence[Task], end: int) -> bool:
+def _is_alone(
+    judge: Any, model: Model, story: Explanation, tasks: Sequence[Task], end: int
+) -> bool:
     """Whether the operations of a core, found without a search, have the same kind of violation
     when they are judged alone."""
     core = {task.at for task in story.core}
@@ -206,7 +209,7 @@ MOST_SOURCES = 500  # operations that are asked whether the last one saw what th
 
 def tell_searched(
     history: History,
-    model: Any,
+    model: Model,
     prefix: Sequence[Task],
     last: Task,
     answers: Answers,
@@ -253,7 +256,7 @@ def tell_searched(
     return replace(story, needed=frozenset(needed)), contradicts(model, small)
 
 
-def _core_of(model: Any, prefix: Sequence[Task], needed: set[int], near: Sequence[Task]) -> Core:
+def _core_of(model: Model, prefix: Sequence[Task], needed: set[int], near: Sequence[Task]) -> Core:
     """The core of the tasks whose answers are `needed` (by `at`). As far as there is room it also
     has the updates `near` them, which may have happened or not."""
     observes = observing(model, prefix)
@@ -265,7 +268,7 @@ def _core_of(model: Any, prefix: Sequence[Task], needed: set[int], near: Sequenc
     return Core([task for task in tasks if task.at in useful], starts)
 
 
-def _source(model: Any, prefix: Sequence[Task], small: Core, last: Task) -> Task | None:
+def _source(model: Model, prefix: Sequence[Task], small: Core, last: Task) -> Task | None:
     """What would explain the last transaction, if only it could have come first: without it in the
     core nobody would see where the last one has its answer from. None where it is there, or where
     that takes more than one."""
@@ -279,7 +282,7 @@ def _source(model: Any, prefix: Sequence[Task], small: Core, last: Task) -> Task
     return None
 
 
-def _twin(model: Any, prefix: Sequence[Task], last: Task) -> Task | None:
+def _twin(model: Model, prefix: Sequence[Task], last: Task) -> Task | None:
     """Another acquire that got the same token, or another increment that came to the same number
     where all only add. None where there is none."""
     if isinstance(model, FencedLock) and last.f == "acquire" and (token := fence(last.result)):
@@ -319,18 +322,18 @@ def _self_contradiction(task: Task) -> str:
     return ""
 
 
-def _after_any(model: Any, states: Sequence[Any], task: Task) -> list[Any]:
+def _after_any(model: Model, states: Sequence[Any], task: Task) -> list[Any]:
     """The states after a task, whatever it was told."""
     after = (unseen(model, state, task.f, task.value) for state in states)
     return [state for state in after if state is not None]
 
 
-def _follows(model: Any, states: Sequence[Any], task: Task) -> bool:
+def _follows(model: Model, states: Sequence[Any], task: Task) -> bool:
     steps = (model.step(state, task.f, task.value, task.result) for state in states)
     return any(state is not None for state in steps)
 
 
-def _source_edges(model: Any, small: Core, source: Task | None, last: Task) -> tuple[Edge, ...]:
+def _source_edges(model: Model, small: Core, source: Task | None, last: Task) -> tuple[Edge, ...]:
     """The edges from the source to the last operation, and back where the source saw what that one
     did."""
     if source is None:
@@ -369,16 +372,16 @@ def _after(history: History, last: Task, sure: Sequence[Task]) -> str:
     return f", {wording.gap(late.returned, early.returned)} {wording.had(early)}"
 
 
-def _only(model: Any, states: Sequence[Any]) -> str:
+def _only(model: Model, states: Sequence[Any]) -> str:
     """What the object could have been instead."""
     if not states or len(states) > 6:
         return ", which no order of the operations allows"
-    shown = [illegal_step.shown(model, state) for state in states]
+    shown = [model.show(state) for state in states]
     listed = shown[0] if len(shown) == 1 else ", ".join(shown[:-1]) + f" or {shown[-1]}"
-    return f", when the {illegal_step.noun(model)} could only have been {listed}"
+    return f", when the {model.noun} could only have been {listed}"
 
 
-def _unique_wr(model: Any, prefix: Sequence[Task], core: Sequence[Task]) -> tuple[Edge, ...]:
+def _unique_wr(model: Model, prefix: Sequence[Task], core: Sequence[Task]) -> tuple[Edge, ...]:
     """The reads of the core from the only operation that wrote their value, unless that was there
     from the start."""
     edges = []
@@ -399,28 +402,21 @@ MOST = 40  # states that are looked for; a sentence has room for fewer
 STATE_SLICES = 8  # of work to find the states, and again for each
 
 
-class Probing:
+class Probing(Wrapper):
     """A model with one more operation, PROBE: legal in one state, given by its tag."""
-
-    def __init__(self, model: Any) -> None:
-        self._model = model
-        self.initial = model.initial
-        if hasattr(model, "kind"):
-            self.kind = self._kind
-        if hasattr(model, "lands"):
-            self.lands = model.lands
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Look at the state, or do what the model does."""
         if f == PROBE:
             return state if tag(state) == value else None
-        return self._model.step(state, f, value, result)
+        return self.model.step(state, f, value, result)
 
-    def _kind(self, f: str, value: Any, result: Any) -> int:
-        return OBSERVER if f == PROBE else int(self._model.kind(f, value, result))
+    def kind(self, f: str, value: Any, result: Any) -> int:
+        """To look changes nothing."""
+        return OBSERVER if f == PROBE else self.model.kind(f, value, result)
 
 
-def possible(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> list[Any]:
+def possible(model: Model, tasks: Sequence[Task], last: Task, budget: Budget) -> list[Any]:
     """The states in which `last`, the end of a violating prefix, could have found the object: for
     each some order of all others goes through it while `last` is open. Empty where that takes too
     long to say."""
@@ -439,7 +435,7 @@ def possible(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> l
     return reachable
 
 
-def _with_open(model: Any, prefix: Sequence[Task], core: Core) -> Core:
+def _with_open(model: Model, prefix: Sequence[Task], core: Core) -> Core:
     """The core with every update that had not returned where it begins. Some make no difference to
     the contradiction, but lead to states of their own."""
     ats, observes = {task.at for task in core.tasks}, observing(model, prefix)
@@ -448,7 +444,7 @@ def _with_open(model: Any, prefix: Sequence[Task], core: Core) -> Core:
     return replace(core, tasks=tasks, optional=core.optional | {task.at for task in more})
 
 
-def possible_in(model: Any, core: Core, last: Task, budget: Budget) -> list[Any]:
+def possible_in(model: Model, core: Core, last: Task, budget: Budget) -> list[Any]:
     """The states in which `last` could have found the object, by the tasks of a core alone, from
     whichever of its states it begins. A core knows less than the whole history: what it rules out
     is ruled out, but not the other way round."""
@@ -469,7 +465,7 @@ def possible_in(model: Any, core: Core, last: Task, budget: Budget) -> list[Any]
     return reachable
 
 
-def _reached(model: Any, core: Core) -> list[Any]:
+def _reached(model: Model, core: Core) -> list[Any]:
     """The states that the tasks of a core can lead to, and perhaps more."""
     states = {tag(state): state for state in core.starts}
     todo = list(states.values())
@@ -483,7 +479,7 @@ def _reached(model: Any, core: Core) -> list[Any]:
     return list(states.values())
 
 
-def _passed(model: Any, core: Core, last: Task) -> list[Any]:
+def _passed(model: Model, core: Core, last: Task) -> list[Any]:
     """The states that orders of the core pass while `last` is open, each task once; none where that
     takes too long to say."""
     tasks = [forget(task) if task.at in core.optional else task for task in core.tasks]

@@ -11,12 +11,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import append_only, lifetimes, versioned
-from weaklink.checker.explain import wording
 from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, real_time
-from weaklink.checker.model import READS, UNKNOWN, same, tag
+from weaklink.checker.model import READS, UNKNOWN, Model, same, tag
 from weaklink.checker.models.lock import fence
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
@@ -29,7 +29,7 @@ BOXES = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
 
 
 def with_older_read(
-    history: History, model: Any, tasks: Sequence[Task], story: Explanation, last: Task
+    history: History, model: Model, tasks: Sequence[Task], story: Explanation, last: Task
 ) -> Explanation:
     """The story of two operations that saw different values after both were written, told of the
     read that saw the older one. Either could be right alone, so the violation is only complete with
@@ -74,7 +74,7 @@ def _age(write: Task) -> int:
 
 
 def headline(
-    history: History, model: Any, tasks: Sequence[Task], story: Explanation, wrong: Task
+    history: History, model: Model, tasks: Sequence[Task], story: Explanation, wrong: Task
 ) -> str:
     """What is `wrong` with this one among the tasks of a key: "stale read: n2 returned 15 after 16
     had been written"."""
@@ -102,7 +102,7 @@ def headline(
     return said or f"{what}{through} {came}, though no order of the operations allows it"
 
 
-def _name(model: Any) -> str:
+def _name(model: Model) -> str:
     """The name of a bundled model; "" for a user's own, whose operations may mean anything."""
     return model.name if type(model).__module__.startswith("weaklink.checker.models.") else ""
 
@@ -120,7 +120,7 @@ def _node(history: History, task: Task) -> str:
 # Registers.
 
 
-def _is_register(model: Any, tasks: Sequence[Task]) -> bool:
+def _is_register(model: Model, tasks: Sequence[Task]) -> bool:
     return _name(model) in REGISTERS and all(t.f in OF_REGISTERS for t in tasks)
 
 
@@ -140,12 +140,12 @@ def _writers(tasks: Sequence[Task], value: Any, seer: Task) -> list[Task]:
     return [task for task in writes if same(task.written, value)]
 
 
-def _is_initial(model: Any, value: Any) -> bool:
-    read = "read" if "read" in model.fs else "get"
+def _is_initial(model: Model, value: Any) -> bool:
+    read = "read" if "read" in (model.fs or ()) else "get"
     return model.step(model.initial(), read, None, value) is not None
 
 
-def _overwriter(model: Any, tasks: Sequence[Task], value: Any, seer: Task) -> Task | None:
+def _overwriter(model: Model, tasks: Sequence[Task], value: Any, seer: Task) -> Task | None:
     """The last write of another value that was certainly done after every write of this one, and
     before the `seer` was called."""
     writers = _writers(tasks, value, seer)
@@ -157,7 +157,7 @@ def _overwriter(model: Any, tasks: Sequence[Task], value: Any, seer: Task) -> Ta
 
 
 def _of_register(
-    history: History, model: Any, tasks: Sequence[Task], story: Explanation, wrong: Task
+    history: History, model: Model, tasks: Sequence[Task], story: Explanation, wrong: Task
 ) -> str | None:
     if wrong.f == "refused" and (wrong.result is UNKNOWN or same(wrong.result, wrong.value[0])):
         return "a compare-and-set was refused, though the value matched"
@@ -212,7 +212,7 @@ def _of_versions(story: Explanation, wrong: Task, node: str) -> str | None:
 # Counters.
 
 
-def increments(model: Any, tasks: Sequence[Task], wrong: Task) -> tuple[int, int] | None:
+def increments(model: Model, tasks: Sequence[Task], wrong: Task) -> tuple[int, int] | None:
     """The least and the most that a counter can have been to the `wrong` operation: what had been
     acknowledged before its call, and all that was called before its return; an increment counts
     itself. None for anything but a counter that only grows."""

@@ -22,15 +22,15 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.string_abstraction import live, without_dark
 from weaklink.checker.encode.tasks import Task, forget
 from weaklink.checker.explain.core import Core, observing
 from weaklink.checker.explain.relaxed_search import RelaxedSearch, Unsure
-from weaklink.checker.model import BLIND, OBSERVER, UPDATE, tag
+from weaklink.checker.explain.unknown_start import Anywhere, Starts
+from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, tag
 from weaklink.checker.models.kv import KvAppend
 from weaklink.checker.search.common import SLICE
-from weaklink.checker.search.decide import now
-from weaklink.checker.search.unknown_start import Anywhere, Starts
 from weaklink.harness.contracts.checker import Budget
 
 FEW = 300  # tasks of a history that is short enough to be told from its beginning
@@ -42,7 +42,7 @@ SMALL = 3  # operations of a core that is not made smaller
 MOST_NEAR = 3_000  # tasks after the cut
 
 
-def shrink(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> Core:
+def shrink(model: Model, tasks: Sequence[Task], last: Task, budget: Budget) -> Core:
     """A small core of a violating prefix; `last`, which returns at its end, stays."""
     starts = Starts(model, tasks)
     tried = Hunt(starts, last, budget).core(), anchored(model, tasks, last, budget)
@@ -220,7 +220,7 @@ class Place(Struct, frozen=True):
         return self.anchor.ret if self.anchor else -1
 
 
-def anchored(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> Core | None:
+def anchored(model: Model, tasks: Sequence[Task], last: Task, budget: Budget) -> Core | None:
     """The smallest of the cores that begin with what returned last before `last` was called; None
     where none is found, or the model does not say what operations need.
 
@@ -230,12 +230,12 @@ def anchored(model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> C
     the anchor was called is dropped; what overlaps it may have come before it, and is free; and
     what was called after it had returned may be kept.
     """
-    says = hasattr(model, "needs") and hasattr(model, "kind")
+    says = model.defines(Model.needs) and model.defines(Model.kind)
     return _AnchoredHunt(model, tasks, last, budget).core() if says else None
 
 
 class _AnchoredHunt:
-    def __init__(self, model: Any, tasks: Sequence[Task], last: Task, budget: Budget) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task], last: Task, budget: Budget) -> None:
         self._model, self._last, self._budget = model, last, budget
         self._is_text = type(model) is KvAppend
         self._observes = observing(model, tasks)
@@ -434,7 +434,7 @@ class Trials:
 
 
 def without_idle(
-    model: Any, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int] = ()
+    model: Model, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int] = ()
 ) -> list[Task]:
     """The tasks without those of unknown outcome, or of `optional` (by `at`), that no order from
     one of `starts` can gain from; all of them where the model does not say what kinds its
@@ -460,7 +460,7 @@ def without_idle(
 
     Dropping some may bare others, hence the loop.
     """
-    if not hasattr(model, "kind"):
+    if not model.defines(Model.kind):
         return list(tasks)
     out = {task.at for task in tasks if not task.must or task.at in optional}
     left = [t for t in tasks if t.at not in out or _kind(model, t) != OBSERVER]
@@ -471,22 +471,20 @@ def without_idle(
         left = useful
 
 
-def _kind(model: Any, task: Task) -> int:
-    kind: int = model.kind(task.f, task.value, task.result)
-    return kind
+def _kind(model: Model, task: Task) -> int:
+    return model.kind(task.f, task.value, task.result)
 
 
-def landing(model: Any, task: Task) -> Any:
+def landing(model: Model, task: Task) -> Any:
     """The state that an update leads to, or None where that is not known to be one."""
     kind = _kind(model, task)
     if kind == BLIND:
         return model.step(model.initial(), task.f, task.value, task.result)
-    lands = getattr(model, "lands", None)
-    return lands(task.f, task.value, task.result) if lands and kind == UPDATE else None
+    return model.lands(task.f, task.value, task.result) if kind == UPDATE else None
 
 
 def _possible(
-    model: Any, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int]
+    model: Model, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int]
 ) -> Sequence[Task]:
     """Leave out the optional tasks that are legal in no state that can be reached."""
     reached = {tag(state): state for state in starts}
@@ -507,11 +505,11 @@ def _possible(
     return [task for task in tasks if task.at not in never]
 
 
-def _is_legal_in(model: Any, task: Task, states: Iterable[Any]) -> bool:
+def _is_legal_in(model: Model, task: Task, states: Iterable[Any]) -> bool:
     return any(model.step(s, task.f, task.value, task.result) is not None for s in states)
 
 
-def _seen(model: Any, tasks: Sequence[Task], optional: Collection[int]) -> list[Task]:
+def _seen(model: Model, tasks: Sequence[Task], optional: Collection[int]) -> list[Task]:
     """Leave out the optional tasks whose state no task can see: go from the tasks that see back to
     what they can see."""
     hidden = {}

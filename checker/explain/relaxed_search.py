@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from weaklink.checker.encode.string_abstraction import LiveTexts
 from weaklink.checker.encode.tasks import FOREVER, Task
-from weaklink.checker.model import tag
+from weaklink.checker.model import Model, tag
 
 MOST = 4_000  # configurations looked at
 
@@ -75,7 +75,7 @@ class RelaxedSearch:
 
     def __init__(
         self,
-        model: Any,
+        model: Model,
         starts: Sequence[Any],
         moment: int,
         others: Sequence[Task],

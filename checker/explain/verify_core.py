@@ -11,14 +11,14 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.model import tag
+from weaklink.checker.model import Model, tag
 
 MOST_STEPS = 20_000  # configurations in all; a core is small, but a chain may make it long
 MOST_TASKS = 400
 
 
 def has_no_order(
-    model: Any,
+    model: Model,
     tasks: Sequence[Task],
     starts: Sequence[Any] = (),
     optional: Collection[int] = (),
@@ -37,7 +37,7 @@ def has_no_order(
 
 
 class _Search:
-    def __init__(self, model: Any, tasks: Sequence[Task], optional: Collection[int]) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task], optional: Collection[int]) -> None:
         self._model = model
         self._tasks = tasks = sorted(tasks, key=lambda task: task.call)
         must = [task.must and task.at not in optional for task in tasks]

@@ -1,5 +1,5 @@
 """Kernels: what would take Python too long, compiled at its first use."""
 
-from weaklink.checker.search.budget import leave_out_compiling
+from weaklink.checker.budget import leave_out_compiling
 
 leave_out_compiling()

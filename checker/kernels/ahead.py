@@ -6,6 +6,7 @@ another process compiles waits for it (checker/kernels/compiled.py).
 
 from __future__ import annotations
 
+from weaklink.checker.decide.decide import laid_out
 from weaklink.checker.encode.tasks import FOREVER, Tasks
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.kernels.dive import Dive
@@ -14,7 +15,6 @@ from weaklink.checker.kernels.run import ALL, Walk, key_of
 from weaklink.checker.kernels.walk import CUT
 from weaklink.checker.model import UNKNOWN
 from weaklink.checker.models.register import CasRegister
-from weaklink.checker.search.decide import laid_out
 
 
 def main() -> None:

@@ -32,9 +32,9 @@ from numba.core.untyped_passes import (
 )
 from numba.np import arrayobj
 
-from weaklink.checker.search.budget import compiling
+from weaklink.checker.budget import compiling
+from weaklink.checker.processes import compile_ahead, locked
 from weaklink.checker.search.kernel_choice import cache_folder
-from weaklink.checker.search.processes import compile_ahead, locked
 
 NUMBA: Any = numba  # its types know neither the options nor the settings used here
 

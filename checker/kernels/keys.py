@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from weaklink.checker.decide.decide import FEW, NAME, KeyVerdict
 from weaklink.checker.encode.kinds import OF_NOBODY, Coded, Keys
 from weaklink.checker.encode.tasks import Tasks
 from weaklink.checker.kernels import number, texts
@@ -36,7 +37,6 @@ from weaklink.checker.kernels.texts import FULL, Room, fill_texts, find_texts
 from weaklink.checker.kernels.walk import Key
 from weaklink.checker.models.kv import KvAppend
 from weaklink.checker.models.register import CasRegister, Register
-from weaklink.checker.search.decide import FEW, NAME, KeyVerdict
 from weaklink.harness.contracts.checker import Budget
 
 MOST_CLASSES = 400  # of a key that is decided so: its table has a row for each value

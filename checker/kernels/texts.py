@@ -22,9 +22,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from weaklink.checker.encode.kinds import A, B, C, Coded, D, F, coded_of
-from weaklink.checker.encode.tasks import Head
 from weaklink.checker.kernels.compiled import bare_kernel, bare_part
-from weaklink.checker.model import BLIND, OBSERVER, UPDATE
+from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Head
 from weaklink.checker.search.state_table import ILLEGAL, States
 from weaklink.harness.columns import ABSENT, NULL
 

@@ -4,15 +4,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Hashable, Iterable, Mapping
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, NamedTuple
 
-from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, UPDATE, FrozenMap, freeze, same, tag
+from weaklink.checker import wording
+from weaklink.checker.model import (
+    BLIND,
+    OBSERVER,
+    UNKNOWN,
+    UPDATE,
+    FrozenMap,
+    Head,
+    Model,
+    freeze,
+    same,
+    tag,
+)
 from weaklink.checker.models.number import Counter, is_told, plus
 from weaklink.checker.models.queue import AppendList
 from weaklink.checker.models.register import CasRegister, is_pair, refused_cas
 
 
-class KvAppend:
+class KvAppend(Model):
     """One key of a store of strings.
 
     - `get` (or `read`), answered the string;
@@ -29,7 +41,7 @@ class KvAppend:
     echoes = frozenset({"get", "put", "append", "cas"})
     texts = frozenset({"put", "append", "cas"})
     refused = refused_cas
-    aliases: ClassVar = {"read": "get", "write": "put"}
+    aliases = {"read": "get", "write": "put"}
 
     def initial(self) -> Any:
         """The empty string."""
@@ -82,7 +94,7 @@ class Kv(CasRegister):
     - `increment` by an amount, answered the new number, or null: none counts as 0.
 
     A key is judged as the plainest thing that has its operations: a register, a list or a counter,
-    which is fast (see `fitting`). A refused compare-and-set is as a register's.
+    which is fast (see `of`). A refused compare-and-set is as a register's.
     """
 
     name = "kv"
@@ -91,7 +103,7 @@ class Kv(CasRegister):
     amounts = frozenset({"increment"})
     _counter = Counter()
 
-    def of(self, fs: Iterable[str]) -> Any:
+    def of(self, fs: Iterable[str]) -> Model:
         """The plainest model for a key on which only these operations were done."""
         asked = set(fs)
         if self._initial is None:
@@ -169,7 +181,7 @@ class Keys:
         return f"Keys({self.held})"
 
 
-class Many:
+class Many(Model):
     """Every key is one `single` object; an operation does something with one of them, or with
     several at one moment.
 
@@ -183,14 +195,15 @@ class Many:
     operation touches several keys, each is judged by itself.
     """
 
+    noun = "keys"
     keyed = True
 
-    def __init__(self, single: Any, start: Mapping[Any, Any] | None = None) -> None:
+    def __init__(self, single: Model, start: Mapping[Any, Any] | None = None) -> None:
         self._single = single
         self.single = None if start else single  # of a key by itself
-        self.fs = frozenset({*single.fs, "txn"})
-        self.aliases: Mapping[str, str] = single.aliases
-        self.amounts: frozenset[str] = getattr(single, "amounts", frozenset())
+        self._fs = single.fs or frozenset()
+        self.fs = self._fs | {"txn"}
+        self.aliases, self.amounts = single.aliases, single.amounts
         self._words = {**single.aliases, **SHORT}
         self._first = single.initial()
         self._start = dict(start or {})
@@ -225,10 +238,9 @@ class Many:
         )
         return OBSERVER if looks else UPDATE
 
-    def refused(self, f: str, value: Any, observed: Any) -> tuple[str, Any, Any] | None:
+    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
         """What a refusal tells of one key."""
-        refusal: tuple[str, Any, Any] | None = self._single.refused(f, value, observed)
-        return None if f == "txn" else refusal
+        return None if f == "txn" else self._single.refused(f, value, observed)
 
     def unfit(self, f: str, value: Any, result: Any) -> str | None:
         """Parts are [f, key, value], and each is right for the single model."""
@@ -242,15 +254,19 @@ class Many:
         if has_parts and answer not in (UNKNOWN, None) and not _is_answer(argument, answer):
             return f"a {f} of [[f, key, value], ...] is answered the same, with what was read"
         for part in self.parts(f, value, result):
-            if part.f not in self._single.fs and part.f != "refused":
-                known = ", ".join(sorted(self._single.fs))
+            if part.f not in self._fs and part.f != "refused":
+                known = ", ".join(sorted(self._fs))
                 return f"there is no {part.f!r} in a txn; it knows {known}"
             if part.f == "cas" and not is_pair(part.value):
                 return "a cas takes [old, new]"
-            reason: str | None = getattr(self._single, "unfit", _fits)(*part[1:])
-            if reason:
+            if reason := self._single.unfit(*part[1:]):
                 return reason
         return None
+
+    def show(self, state: Any) -> str:
+        """The keys that differ from what they were at first."""
+        parts = [f"{wording.value(key)} = {wording.state(one)}" for key, one in state.held.items()]
+        return "{" + ", ".join(sorted(parts)) + "}" if parts else "as at first"
 
     def parts(self, f: str, value: Any, result: Any) -> list[Part]:
         """What an operation does with each key, in order; remembered, as it is asked for again in
@@ -278,13 +294,12 @@ class Many:
     def _txn(self, outer: Any, asked: Any, answer: Any) -> list[Part]:
         is_told = answer is not UNKNOWN and answer is not None
         answers = answer if is_told else asked
-        repeats = getattr(self, "repeats", ())
         return [
             Part(
                 tag(key if outer is None else (outer, key)),
                 self._words.get(f, f),
                 argument,
-                seen if is_told and f not in repeats else UNKNOWN,
+                seen if is_told and f not in self.repeats else UNKNOWN,
             )
             for (f, key, argument), (_, _, seen) in zip(asked, answers, strict=True)
         ]
@@ -294,7 +309,7 @@ class MultiRegister(Many):
     """Registers with compare-and-set, a key each, as one object. `initial` is what reads see at
     first: a map of keys to their values, where the others see null, or one value for all keys."""
 
-    name: ClassVar = "multi-register"
+    name = "multi-register"
 
     def __init__(self, initial: Any = None) -> None:
         super().__init__(*_starting(CasRegister, initial))
@@ -305,7 +320,7 @@ class MultiKv(Many):
     never written, or was deleted, is answered null, whatever else is done with that key. `initial`
     is as in MultiRegister."""
 
-    name: ClassVar = "multi-kv"
+    name = "multi-kv"
 
     def __init__(self, initial: Any = None) -> None:
         super().__init__(*_starting(_Value, initial))
@@ -314,7 +329,7 @@ class MultiKv(Many):
 class _Value(Kv):
     """One key of a store, of which nobody knows beforehand that it is a list or a counter."""
 
-    def of(self, fs: Iterable[str]) -> Any:
+    def of(self, fs: Iterable[str]) -> Model:
         """A register where only its operations are asked for."""
         return super().of(fs) if set(fs) <= CasRegister.fs | {"refused"} else self
 
@@ -339,7 +354,3 @@ def _is_map(f: str, value: Any) -> bool:
 
 def _is_answer(asked: Any, answer: Any) -> bool:
     return _is_txn(answer) and [part[:2] for part in answer] == [part[:2] for part in asked]
-
-
-def _fits(f: str, value: Any, result: Any) -> None:
-    return None

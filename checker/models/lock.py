@@ -8,17 +8,23 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.model import UNKNOWN, UPDATE, FrozenMap
+from weaklink.checker import wording
+from weaklink.checker.model import UNKNOWN, UPDATE, FrozenMap, Model
 
 
-class _Lock:
+class _Lock(Model):
     """What all locks have in common."""
 
+    noun = "lock"
     fs = frozenset({"acquire", "release"})
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Acquire and release both depend on the state."""
         return UPDATE
+
+    def show(self, state: Any) -> str:
+        """The state as it is."""
+        return str(state)
 
 
 class Mutex(_Lock):
@@ -75,6 +81,10 @@ class OwnerMutex(_Lock):
         """An acquire always leads to a lock held by its process, a release to a free one."""
         return holder(value, result) if f == "acquire" else (None,)
 
+    def show(self, state: Any) -> str:
+        """Who holds it."""
+        return _held(state)
+
 
 class ReentrantMutex(_Lock):
     """A lock that its holder may acquire again, and must release as often.
@@ -107,6 +117,11 @@ class ReentrantMutex(_Lock):
         if times == 0 or owner != who:
             return None
         return (who, times - 1) if times > 1 else self.initial()
+
+    def show(self, state: Any) -> str:
+        """Who holds it, and how often."""
+        owner, times = state
+        return _held(owner) + (f", {times} times" if times > 1 else "")
 
 
 class FencedLock(_Lock):
@@ -163,6 +178,11 @@ class FencedLock(_Lock):
         owner = holder(value, result) if f == "acquire" else (None,)
         return None if token is None else (owner, token, True)
 
+    def show(self, state: Any) -> str:
+        """Who holds it, and the last token."""
+        owner, token, is_told = state
+        return f"{_held(owner)}, after {'' if is_told else 'at least '}token {token}"
+
 
 class LeasedLock(FencedLock):
     """A fenced lock whose lease may run out at any time: then it is free, though its holder has not
@@ -188,6 +208,7 @@ class Semaphore(_Lock):
     """
 
     name = "semaphore"
+    noun = "number of permits taken"
 
     def __init__(self, permits: int = 1) -> None:
         if type(permits) is not int or permits < 1:
@@ -209,6 +230,10 @@ class Semaphore(_Lock):
         count = 1 if value is None else value
         after = state + count if f == "acquire" else state - count
         return after if 0 <= after <= self._permits else None
+
+
+def _held(owner: tuple[Any]) -> str:
+    return "free" if owner == (None,) else f"held by {wording.value(owner[0])}"
 
 
 def holder(value: Any, result: Any) -> Any:

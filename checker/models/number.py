@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from math import inf, isfinite, isinf
-from typing import Any, ClassVar
+from typing import Any
 
-from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, same, tag
+from weaklink.checker import wording
+from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Model, same, tag
 
 
-class Counter:
+class Counter(Model):
     """A number.
 
     - `increment` (or `add`) by an amount, answered the new number, or null where it is not told;
@@ -19,9 +20,9 @@ class Counter:
     JavaScript and spreadsheets cannot tell them apart.
     """
 
-    name = "counter"
+    name = noun = "counter"
     fs = frozenset({"read", "increment"})
-    aliases: ClassVar = {"get": "read", "add": "increment"}
+    aliases = {"get": "read", "add": "increment"}
     amounts = frozenset({"increment", "add"})
 
     def initial(self) -> Any:
@@ -56,13 +57,14 @@ class Counter:
         return None if f != "increment" or result is UNKNOWN else result
 
 
-class UniqueIds:
+class UniqueIds(Model):
     """Something that gives out ids, none of them twice.
 
     - `generate`, answered an id.
     """
 
     name = "unique-ids"
+    noun = "ids"
     fs = frozenset({"generate"})
 
     def initial(self) -> Any:
@@ -84,6 +86,10 @@ class UniqueIds:
     def kind(self, f: str, value: Any, result: Any) -> int:
         """An id that nobody was told changes nothing."""
         return OBSERVER if result is UNKNOWN else UPDATE
+
+    def show(self, state: Any) -> str:
+        """The ids that are given out."""
+        return f"given out: {wording.items(state)}" if state else "all free"
 
 
 def is_told(after: Any, answer: Any) -> bool:

@@ -6,14 +6,16 @@ the object was empty at one point of the order. So None cannot be put in.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any
 
-from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, same, tag
+from weaklink.checker import wording
+from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Head, Model, same, tag
 
 
-class _Box:
+class Box(Model):
     """What the three have in common. The state is a tuple of what is inside."""
 
+    noun = "queue"
     put = ""
     take = ""
     refusals = frozenset({"empty"})
@@ -26,7 +28,7 @@ class _Box:
         """Only a take that found nothing leaves the state as it is."""
         return OBSERVER if f == self.take and result is None else UPDATE
 
-    def refused(self, f: str, value: Any, observed: Any) -> tuple[str, Any, Any] | None:
+    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
         """A take that was refused because there was nothing to take says that."""
         return (f, value, None) if f == self.take else None
 
@@ -36,8 +38,12 @@ class _Box:
             return f"{f} takes a value, not nothing: a {self.take} that returns nothing says empty"
         return None
 
+    def show(self, state: Any) -> str:
+        """A list, also where it has one element."""
+        return wording.value(state) if isinstance(state, tuple) else super().show(state)
 
-class _Line(_Box):
+
+class _Line(Box):
     """What is put in stands in a line, oldest first, and is taken from one end of it."""
 
     end = 0  # the place of what is taken
@@ -65,13 +71,13 @@ class FifoQueue(_Line):
 class Stack(_Line):
     """A stack, last in, first out: `push` a value, `pop` returns the newest."""
 
-    name = "stack"
+    name = noun = "stack"
     fs = frozenset({"push", "pop"})
     put, take = "push", "pop"
     end, rest = -1, slice(None, -1)
 
 
-class PriorityQueue(_Box):
+class PriorityQueue(Box):
     """A priority queue: `insert` a value, `extract-min` returns one of the least priority.
 
     A value is a pair [priority, item], or a priority alone. Priorities are numbers, or texts, which
@@ -146,7 +152,7 @@ def _is_priority(value: Any) -> bool:
 # Collections: what elements are put into.
 
 
-class AppendList:
+class AppendList(Model):
     """A list.
 
     - `append` of an element, at the end;
@@ -156,9 +162,10 @@ class AppendList:
     """
 
     name = "append-list"
+    noun = "list"
     fs = frozenset({"read", "append"})
     echoes = fs
-    aliases: ClassVar = {"get": "read"}
+    aliases = {"get": "read"}
 
     def initial(self) -> Any:
         """The empty list."""
@@ -175,8 +182,12 @@ class AppendList:
         """Reads observe; an append needs the state."""
         return UPDATE if f == "append" else OBSERVER
 
+    def show(self, state: Any) -> str:
+        """A list, also where it has one element."""
+        return wording.value(state)
 
-class Set:
+
+class Set(Model):
     """A set: `add` and `remove` an element, `read` all, `contains` one.
 
     Adding what is there and removing what is not changes nothing and is answered ok; a system may
@@ -184,7 +195,7 @@ class Set:
     list in any order (None for an empty one), in which no element comes twice.
     """
 
-    name = "set"
+    name = noun = "set"
     fs = frozenset({"add", "remove", "read", "contains"})
     refusals = frozenset({"present", "absent"})
 
@@ -209,7 +220,7 @@ class Set:
         """Reads of the whole and of one element observe."""
         return OBSERVER if f in ("read", "contains") else UPDATE
 
-    def refused(self, f: str, value: Any, observed: Any) -> tuple[str, Any, Any] | None:
+    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
         """An add was refused as the element was there, a remove as it was not."""
         return ("contains", value, f == "add") if f in ("add", "remove") else None
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, ClassVar
+from typing import Any
 
-from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, UPDATE, Model, freeze, same
+from weaklink.checker import wording
+from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, UPDATE, Head, Model, freeze, same
 
 
-class Register:
+class Register(Model):
     """One value.
 
     - `read` (or `get`), answered the value;
@@ -20,7 +21,7 @@ class Register:
     name = "register"
     fs = frozenset({"read", "write"})
     echoes = frozenset({"read", "write", "cas"})
-    aliases: ClassVar = {"get": "read", "put": "write"}
+    aliases = {"get": "read", "put": "write"}
 
     def __init__(self, initial: Any = None) -> None:
         self._initial = freeze(initial)
@@ -40,7 +41,7 @@ class Register:
         return BLIND if f == "write" else OBSERVER
 
 
-def refused_cas(model: Any, f: str, value: Any, observed: Any) -> tuple[str, Any, Any] | None:
+def refused_cas(model: Model, f: str, value: Any, observed: Any) -> Head | None:
     """What a refusal tells where only a cas is refused by a comparison: what was there, or at least
     what was not."""
     return ("refused", value, observed) if f == "cas" else None
@@ -81,21 +82,19 @@ class CasRegister(Register):
         """A compare-and-set leads to its new value."""
         return (value[1],) if f == "cas" else None
 
-    def relaxed(
-        self, heads: Sequence[tuple[str, Any, Any]]
-    ) -> tuple[Model[Any], list[tuple[str, Any, Any] | None]] | None:
+    def relaxed(self, heads: Sequence[Head]) -> tuple[Model, list[Head | None]] | None:
         """A register, in which a cas writes, whatever it finds, and a refused one does nothing.
         None for a model made of this one, of which that need not be so."""
         if type(self) is not CasRegister:
             return None
-        writes: list[tuple[str, Any, Any] | None] = []
+        writes: list[Head | None] = []
         for f, value, result in heads:
             new = ("write", value[1], result) if f == "cas" else (f, value, result)
             writes.append(None if f == "refused" else new)
         return Register(self._initial), writes
 
 
-class VersionedRegister:
+class VersionedRegister(Model):
     """One value and its version, a number that each change makes greater by one.
 
     - `read` (or `get`), answered [value, version];
@@ -110,7 +109,7 @@ class VersionedRegister:
 
     name = "versioned-register"
     fs = frozenset({"read", "write", "cas"})
-    aliases: ClassVar = {"get": "read", "put": "write"}
+    aliases = {"get": "read", "put": "write"}
     refusals = frozenset({"precondition-failed", "bad-version"})
     refused = refused_cas
 
@@ -157,6 +156,10 @@ class VersionedRegister:
             return None
         option = "" if f == "read" else "the version or "
         return f"a {f} is answered {option}[value, version]"
+
+    def show(self, state: Any) -> str:
+        """ "7 at version 2"."""
+        return f"{wording.value(state[0])} at version {state[1]}"
 
     def _may_answer(self, state: Any, answer: Any) -> bool:
         """Whether an answer may be given in this state."""

@@ -21,7 +21,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.recipes.lock import (
     HEADLINES as OF_LOCKS,
     LEADER,

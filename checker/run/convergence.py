@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.contracts.protocol import Dump, NodeId, alike
 from weaklink.harness.history import History

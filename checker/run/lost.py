@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.violation import anomaly, edge, ends, is_failed, is_ok, name_of
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import (

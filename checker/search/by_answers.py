@@ -38,7 +38,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER, Task
-from weaklink.checker.model import UNKNOWN, tag
+from weaklink.checker.model import UNKNOWN, Model, tag
 from weaklink.checker.models.queue import AppendList, FifoQueue, PriorityQueue, Stack, order
 from weaklink.checker.search.common import (
     SLICE,
@@ -81,7 +81,7 @@ _Taken = tuple[int, tuple[Put, ...], int]  # the time, what still waits, and `us
 class Answers(Scan):
     """A scan of the takes and reads whose answers are known, and what can be done at each step."""
 
-    def __init__(self, model: Any, tasks: Sequence[Task]) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
         self._kind = type(model)
         put = PUTS[self._kind]
         super().__init__(model, [t for t in tasks if t.f != put and t.result is not UNKNOWN])

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import Task, classes
-from weaklink.checker.model import BLIND, OBSERVER
+from weaklink.checker.model import BLIND, OBSERVER, Model
 from weaklink.checker.search.state_table import ILLEGAL, Table
 
 T = TypeVar("T")
@@ -161,7 +161,7 @@ class Scan:
     wider than 64 bits).
     """
 
-    def __init__(self, model: object, tasks: Sequence[Task], *, drop: bool = True) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task], *, drop: bool = True) -> None:
         heads, class_of = classes(tasks)
         self.model = model
         self.table = Table(model, heads)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.checker.encode.tasks import Task
+from weaklink.checker.model import Model
 from weaklink.checker.search.common import (
     SLICE,
     VALID_DECISION,
@@ -60,7 +61,7 @@ def depth_first(
     return Decision(deepest)
 
 
-def states_since(model: Any, tasks: Sequence[Task], last: Task, slices: int) -> list[Any] | None:
+def states_since(model: Model, tasks: Sequence[Task], last: Task, slices: int) -> list[Any] | None:
     """The states that an object whose history has no order can come to while `last` is open, and
     perhaps some more; None where that takes more than so many slices of work."""
     scan = Scan(model, tasks, drop=False)

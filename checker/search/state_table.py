@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
-from weaklink.checker.model import BLIND, OBSERVER, UPDATE, tag
+from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, tag
 
 ILLEGAL = -1
 _NOT_ASKED = -2
@@ -43,7 +43,7 @@ class Table:
     compare-and-set), else ILLEGAL.
     """
 
-    def __init__(self, model: Any, classes: Sequence[tuple[str, Any, Any]]) -> None:
+    def __init__(self, model: Model, classes: Sequence[tuple[str, Any, Any]]) -> None:
         self._model = model
         self.classes = list(classes)  # made once, where they are only made when somebody looks
         self.states: list[Any] = []
@@ -92,14 +92,13 @@ class Table:
     def _landing(self, c: int) -> int:
         if self.kinds[c] == BLIND:
             return self.next(0, c)
-        lands = getattr(self._model, "lands", None)
-        state = lands(*self.classes[c]) if lands else None
+        state = self._model.lands(*self.classes[c])
         return ILLEGAL if state is None else self._intern(state)
 
     def _declared(self) -> list[int] | None:
         """Kinds as the model declares them."""
-        kind = getattr(self._model, "kind", None)
-        return [kind(*c) for c in self.classes] if kind else None
+        model = self._model
+        return [model.kind(*c) for c in self.classes] if model.defines(Model.kind) else None
 
     def _derived(self) -> list[int]:
         """Kinds found by looking at every state that the classes can reach; all UPDATE, which is

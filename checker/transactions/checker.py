@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
 from weaklink.checker.transactions.level import KEYS, LEVELS, Level, implied, level as named

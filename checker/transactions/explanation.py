@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.transactions.level import REPEATABLE, SERIALIZABLE, Level
 from weaklink.checker.transactions.observed import BREAKS, Flaw
 from weaklink.checker.transactions.parts import Parts, plain

@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 from msgspec import Struct
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.transactions.level import ATOMIC, COMMITTED, UNCOMMITTED, VIEW
 from weaklink.checker.transactions.parts import Column, Parts, Unfit
 from weaklink.checker.transactions.precedence import Versions

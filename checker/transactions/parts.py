@@ -15,8 +15,8 @@ import numpy as np
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.explain import wording
 from weaklink.checker.model import freeze, tag
 from weaklink.harness.columns import ABSENT, MOST, NULL, HistoryColumns
 from weaklink.harness.gc_paused import gc_paused

@@ -15,8 +15,8 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.explain import wording
 from weaklink.checker.violation import Violation, edge, ends, is_failed, is_ok, is_unsure, who
 from weaklink.checker.workloads.judge import (
     LISTED,

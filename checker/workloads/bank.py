@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.violation import Violation, edge, ends, is_failed, who
 from weaklink.checker.workloads.judge import Finding, Unfit, answer, answered, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result

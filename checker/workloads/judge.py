@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.model import freeze
 from weaklink.checker.violation import Violation, anomaly, by_key, is_ok
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst

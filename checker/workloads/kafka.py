@@ -18,7 +18,7 @@ import networkx as nx
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.violation import Violation, edge, ends, is_ok, who
 from weaklink.checker.workloads.judge import (
     LISTED,

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.violation import (
     Violation,
     code,

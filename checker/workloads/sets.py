@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.violation import Violation, edge, ends, who
 from weaklink.checker.workloads.judge import (
     Finding,

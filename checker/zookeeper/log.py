@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, fits
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.error import HistoryError

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from weaklink.checker.explain import wording
+from weaklink.checker import wording
 from weaklink.checker.zookeeper.finding import Finding, Force, in_words
 from weaklink.checker.zookeeper.log import FIELDS, Entry, Log, merge, plain
 from weaklink.checker.zookeeper.request import (

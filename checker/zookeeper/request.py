@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.explain import wording
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INVOKE, OK, Op
 

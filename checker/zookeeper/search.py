@@ -21,9 +21,9 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker import wording
 from weaklink.checker.encode.encode import Unfit
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.explain import wording
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.zookeeper.chain import Chains, Link, chains, session
 from weaklink.checker.zookeeper.finding import Finding, anomaly

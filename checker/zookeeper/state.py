@@ -17,8 +17,8 @@ from typing import Any
 
 from msgspec import UNSET
 
+from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.explain import wording
 from weaklink.checker.zookeeper.finding import Finding, Force
 from weaklink.checker.zookeeper.log import INDEX, Entry, Log, plain
 from weaklink.checker.zookeeper.place import Placed, is_of

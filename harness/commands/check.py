@@ -158,7 +158,7 @@ def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, 
 
 
 def _memory_limit(text: str) -> int:
-    from weaklink.checker.search.budget import size
+    from weaklink.checker.budget import size
 
     try:
         return size(text)
@@ -267,8 +267,8 @@ def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, j
 
 def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) -> int:
     """Judge a report of etcd's robustness tests, and say so; the exit code."""
+    from weaklink.checker.budget import advised, default_budget
     from weaklink.checker.etcd.replay import judge, places
-    from weaklink.checker.search.budget import advised, default_budget
 
     begun = time.perf_counter()
     try:
@@ -310,8 +310,8 @@ class _Judged(Struct):
 
 
 def _check_file(file: str, how: Terms) -> _Judged:
+    from weaklink.checker.budget import default_budget
     from weaklink.checker.first_value import hints
-    from weaklink.checker.search.budget import default_budget
     from weaklink.harness.readers.foreign import load
 
     begun = time.perf_counter()
@@ -352,8 +352,8 @@ def _check_file(file: str, how: Terms) -> _Judged:
 
 def _said(history: History, how: Terms) -> dict[str, Result]:
     """What is wrong with what nodes said of themselves, by checker: no model allows it."""
+    from weaklink.checker.budget import default_budget
     from weaklink.checker.run.said import beside
-    from weaklink.checker.search.budget import default_budget
 
     checkers = beside({}, history).items()
     results = {name: one.check(history, default_budget(how.time_limit)) for name, one in checkers}
@@ -415,7 +415,7 @@ def _checker(how: Terms, watch: Watch) -> Checker:
 
 def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
     """The result, and the name of the checker that it is of."""
-    from weaklink.checker.search.budget import advised, default_budget
+    from weaklink.checker.budget import advised, default_budget
     from weaklink.harness.progress import counted
 
     with counted(file, "keys decided") as shown:

@@ -16,6 +16,8 @@ from msgspec import Struct
 from oracle import is_legal
 
 from weaklink import Linearizable
+from weaklink.checker.budget import Unlimited
+from weaklink.checker.decide.decide import compiled
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import Task, columns, until
 from weaklink.checker.encode.values import prepare
@@ -28,13 +30,11 @@ from weaklink.checker.kernels.refused import KernelPrefixes
 from weaklink.checker.kernels.states import states_of
 from weaklink.checker.kernels.steps import Steps
 from weaklink.checker.linearizable import division
-from weaklink.checker.model import fitting, freeze, tag
+from weaklink.checker.model import Model, freeze, tag
 from weaklink.checker.models.queue import Stack
 from weaklink.checker.search.all_stacks import all_stacks
-from weaklink.checker.search.budget import Unlimited
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
 from weaklink.checker.search.common import Meter, Scan, finished
-from weaklink.checker.search.decide import compiled
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
 from weaklink.harness.contracts.checker import INVALID, VALID
@@ -64,12 +64,12 @@ class Judged(Struct, frozen=True):
     wrong: str | None = None
 
 
-class Bare:
+class Bare(Model):
     """A model as a user writes it: only the two methods, so that kinds have to be found out."""
 
     def __init__(self, model: Any) -> None:
         self._model = model
-        self.refused = getattr(model, "refused", lambda f, value, observed: None)
+        self.refused = model.refused
 
     def initial(self) -> Any:
         return self._model.initial()
@@ -111,7 +111,7 @@ def tasks_of(named: Any, history: History) -> tuple[Any, Sequence[Task]]:
     if len(keys) > 1:  # each key by itself: the others are asked of the whole
         model, keys = named, encode(history, named, None).tasks
     tasks: Sequence[Task] = keys[0] if keys else []
-    return fitting(model, [task.f for task in tasks]), tasks
+    return model.of([task.f for task in tasks]), tasks
 
 
 def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Said]:
@@ -130,7 +130,7 @@ def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Sa
                 with mock.patch.object(dive, "BITS", bits):
                     said = _told(steps, compiled(model, tasks, steps, Meter(1 << 40)))
                 verdicts[f"frontier kernel, by {type(steps).__name__.lower()}{way}"] = said
-    if thorough and (is_small or getattr(model, "name", "") not in SLOW):
+    if thorough and (is_small or model.name not in SLOW):
         verdicts["frontier, bare model"] = run(frontier, Bare(model), tasks)
     return verdicts
 

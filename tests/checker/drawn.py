@@ -15,7 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.encode.encode import join
-from weaklink.checker.model import UNKNOWN, freeze
+from weaklink.checker.model import UNKNOWN, Model, freeze
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 
@@ -33,14 +33,14 @@ class Drawn:
     def __init__(self, rng: random.Random, model: Any) -> None:
         self.rng = rng
         self.model = model
-        self.aliases = dict(getattr(model, "aliases", {}))
+        self.aliases = dict(model.aliases)
         words = sorted({*model.fs, *(rng.choice((list(self.aliases), [])))})
         words = words if rng.random() < 0.6 else rng.sample(words, rng.randint(1, len(words)))
         self.fs = words + [f for f in words if f == "cas"]  # twice as often
-        self.keyed = bool(getattr(model, "keyed", False))
-        self.owned = bool(getattr(model, "owned", False))
-        self.refusals = sorted(getattr(model, "refusals", ("precondition-failed",)))
-        self.echoes = getattr(getattr(model, "single", None) or model, "echoes", ())
+        self.keyed = bool(model.keyed)
+        self.owned = bool(model.owned)
+        self.refusals = sorted(model.refusals)
+        self.echoes = (model.single or model).echoes
         self.values = rng.randint(1, 4)
         self.unique = rng.random() < 0.4
         self.fresh = 0
@@ -131,8 +131,8 @@ class Drawn:
 
     def _refusal(self, asked: Op, is_lie: bool) -> Op | None:
         """A refusal that tells something, None where the model knows none that is right."""
-        rng, tell = self.rng, getattr(self.model, "refused", None)
-        if tell is None:
+        rng, tell = self.rng, self.model.refused
+        if not self.model.defines(Model.refused):
             return None
         seen = [*self._atoms(self.state), _plain(self.state), UNSET]
         rng.shuffle(seen)
@@ -143,8 +143,7 @@ class Drawn:
             if head is None:
                 return None
             head = join(asked.key, head) if self.keyed else head
-            unfit = getattr(self.model, "unfit", None)
-            if unfit is not None and unfit(*head):
+            if self.model.unfit(*head):
                 continue  # nothing that a refusal of this model may have seen
             if is_lie or self.model.step(self.state, *head) is not None:
                 code = rng.choice(self.refusals)
@@ -163,10 +162,10 @@ class Drawn:
 
     def _fits(self, op: Op, answer: Any) -> bool:
         """Whether the model has a meaning for this answer, right or wrong."""
-        f, unfit = self._f(op), getattr(self.model, "unfit", None)
+        f = self._f(op)
         if f in self.echoes and op.value is not None and answer is not UNKNOWN:
             return bool(answer == op.value)
-        return unfit is None or not unfit(*self._head(op, answer))
+        return not self.model.unfit(*self._head(op, answer))
 
     def _after(self, op: Op, answer: Any) -> Any:
         """The state after the operation was answered so; None where it cannot be."""

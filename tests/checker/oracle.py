@@ -13,7 +13,7 @@ from msgspec import UNSET
 
 from weaklink import UNKNOWN
 from weaklink.checker.encode.tasks import Task, in_turn
-from weaklink.checker.model import fitting, freeze, tag
+from weaklink.checker.model import freeze, tag
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 
@@ -81,7 +81,7 @@ def is_linearizable(model: Any, history: History, last: Op | None = None) -> boo
         end = _times(history)[id(last)]
         known = [item for item in left if item[3] <= end]
         left = [item if item[4] <= end else (*item[:4], float("inf"), False) for item in known]
-    model = fitting(model, [item[0] for item in left])
+    model = model.of([item[0] for item in left])
     return has_order(model, model.initial(), left)
 
 

@@ -12,8 +12,6 @@ from by_hand import lost, merged, ok
 from tests.seeds import Seeds
 from weaklink import MODELS, CasRegister, KvAppend, Mutex, Register, check
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.explain.illegal_step import shown
-from weaklink.checker.model import fitting
 from weaklink.harness.contracts.checker import INVALID, Attempt
 from weaklink.harness.history import History
 
@@ -99,7 +97,7 @@ def test_orders_are_legal_respect_real_time_and_cannot_go_on(name: str, seeds: S
         result = check(history, name)
         if result.verdict != INVALID:
             continue
-        model = fitting(MODELS[name](), [op.f for op in history.ops])
+        model = MODELS[name]().of([op.f for op in history.ops])
         found = result.anomalies[0].attempts
         assert found, history.ops
         tasks = {task.at: task for task in encode(history, MODELS[name](), "key").tasks[0]}
@@ -117,13 +115,13 @@ def test_orders_are_legal_respect_real_time_and_cannot_go_on(name: str, seeds: S
 
 def _replay(model: Any, tasks: dict[int, Any], attempt: Attempt, history: History) -> None:
     state = model.initial()
-    assert attempt.start == shown(model, state)
+    assert attempt.start == model.show(state)
     order = [tasks[step.op] for step in attempt.steps]
     for step, task in zip(attempt.steps, order, strict=True):
-        assert step.before == shown(model, state)
+        assert step.before == model.show(state)
         state = model.step(state, task.f, task.value, task.result)
         assert state is not None, (history.ops, attempt)
-        assert step.after == shown(model, state)
+        assert step.after == model.show(state)
     goal = tasks[attempt.refusals[0].op]
     assert model.step(state, goal.f, goal.value, goal.result) is None
     assert goal.at not in {task.at for task in order}

@@ -12,7 +12,7 @@ import repeats
 
 from weaklink import CasRegister, Linearizable, Stack
 from weaklink.checker import check
-from weaklink.checker.search.budget import (
+from weaklink.checker.budget import (
     TimeBudget,
     Unlimited,
     budget_after,

@@ -11,14 +11,13 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import MODELS
+from weaklink.checker.decide.decide import compiled, laid_out
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import columns, until
 from weaklink.checker.kernels import dive, frontier as frontiers, run
 from weaklink.checker.kernels.frontier import partitions, project
 from weaklink.checker.kernels.walk import DEAD, JOIN
-from weaklink.checker.model import fitting
 from weaklink.checker.search.common import Meter, finished
-from weaklink.checker.search.decide import compiled, laid_out
 
 
 @pytest.fixture(params=["climb", "dive"])
@@ -43,7 +42,7 @@ def test_a_search_from_both_sides_agrees_with_trying_every_order(
     for seed in seeds(80):
         rng = random.Random(f"climb/{name}/{seed}")
         history = oracle.Dice(rng, named, name).history()
-        model = fitting(named, [item[0] for item in oracle.items(history)])
+        model = named.of([item[0] for item in oracle.items(history)])
         found = encode(history, named, "key").tasks
         steps = laid_out(model, columns(found[0])) if found else None
         if steps is None:

@@ -15,9 +15,10 @@ import numpy as np
 import pytest
 from numba.core.compiler import Flags
 
+from weaklink.checker import processes
 from weaklink.checker.kernels import compiled
 from weaklink.checker.kernels.compiled import QuickFlags
-from weaklink.checker.search import kernel_choice, processes
+from weaklink.checker.search import kernel_choice
 
 
 @pytest.fixture
@@ -65,7 +66,7 @@ def test_constants_of_kernels_are_of_modules_that_are_looked_at() -> None:
                 values = vars(import_module(str(node.module)))
                 if any(type(values.get(alias.name)) is int for alias in node.names):
                     found.add(node.module)
-    of_the_search_around = {"weaklink.checker.search.common", "weaklink.checker.search.decide"}
+    of_the_search_around = {"weaklink.checker.search.common", "weaklink.checker.decide.decide"}
     assert found <= looked_at | of_the_search_around
     loops = "weaklink.checker.transactions.precedence"  # which has kernels, not constants
     assert found >= looked_at - {loops, "weaklink.harness.op"}  # which has them as texts

@@ -23,9 +23,9 @@ from test_oracle import small
 from tests.checker.transactions import database
 from tests.seeds import Seeds
 from weaklink import MODELS, Linearizable, Transactions
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.linearizable import division
-from weaklink.checker.search.budget import Unlimited
 from weaklink.checker.workloads.counter import Counter
 from weaklink.checker.workloads.queues import UnorderedQueue
 from weaklink.harness.clock import show
@@ -68,7 +68,7 @@ def invalid(name: str, seed: int) -> Told:
     while True:
         model, history = small(name, rng)
         ops = list(history.ops)
-        if seed % 4 == 0 and not getattr(model, "keyed", False):
+        if seed % 4 == 0 and not model.keyed:
             others = [replace(op, key="b", process=op.process + 50) for op in small(name, rng)[1]]
             ops = sorted([*(replace(op, key="a") for op in ops), *others], key=lambda op: op.time)
         if one := told(model, History([replace(op, index=i) for i, op in enumerate(ops)])):
@@ -86,9 +86,7 @@ def is_impossible(model: Any, history: History) -> bool:
     """By trying every order, of each key. Where every increment repeats its amount, that may be all
     that the answers mean."""
     ops = list(history.ops)
-    adds = [
-        i for i, op in enumerate(ops) if op.type == OK and op.f in getattr(model, "amounts", ())
-    ]
+    adds = [i for i, op in enumerate(ops) if op.type == OK and op.f in model.amounts]
     if all(ops[i].value in (None, ops[history.partner[i]].value) for i in adds):
         ops = [replace(op, value=None) if i in adds else op for i, op in enumerate(ops)]
     keys = {op.key for op in ops} if division(history, model, "key")[1] else ()
@@ -157,7 +155,7 @@ def other_answers(one: Told, at: int) -> Iterator[History]:
     values = list({repr(value): value for value in values}.values())
     answers = [replace(asked, type=INFO), replace(asked, type=FAIL, error="busy")]
     answers += [replace(asked, type=OK, value=value) for value in values]
-    for error in getattr(one.model, "refusals", ["precondition-failed"]):
+    for error in one.model.refusals:
         answers += [replace(asked, type=FAIL, error=error, observed=v) for v in (UNSET, None, 0, 1)]
     for answer in answers:
         history = History([*ops[:line], answer, *ops[line + 1 :]])

@@ -12,12 +12,11 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import MODELS, CasRegister
+from weaklink.checker.decide.decide import laid_out
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import columns, until
 from weaklink.checker.kernels import dive, run
 from weaklink.checker.kernels.walk import CUT, DONE
-from weaklink.checker.model import fitting
-from weaklink.checker.search.decide import laid_out
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE, OK, Op
 
@@ -32,7 +31,7 @@ def test_a_dive_finds_an_order_exactly_where_there_is_one(
     for seed in seeds(100):
         rng = random.Random(f"dive/{name}/{seed}")
         history = oracle.Dice(rng, named, name).history()
-        model = fitting(named, [item[0] for item in oracle.items(history)])
+        model = named.of([item[0] for item in oracle.items(history)])
         found = encode(history, named, "key").tasks
         steps = laid_out(model, columns(found[0])) if found else None
         if steps is None:

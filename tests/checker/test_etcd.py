@@ -14,9 +14,9 @@ import msgspec
 import pytest
 from etcd_dice import Json, compact, delete, grant, progress, put, read, revoke, step, txn
 
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.etcd.finding import HEADLINES
 from weaklink.checker.etcd.replay import judge
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.cli import main
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.readers.etcd import Place, Report, opened

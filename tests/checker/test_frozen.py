@@ -28,7 +28,7 @@ from test_oracle import small
 from tests.checker.transactions import database
 from tests.checker.zookeeper import brute
 from weaklink import MODELS, Linearizable, Transactions
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.zookeeper.search import ordered, sequential
 from weaklink.harness.contracts.checker import INVALID, VALID, Result
 from weaklink.harness.history import History

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import call, fault, lost, merged, ok
+from weaklink.checker.budget import default_budget
 from weaklink.checker.check import named
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.run.lost import Lost
-from weaklink.checker.search.budget import default_budget
 from weaklink.checker.workloads import WORKLOADS
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 from weaklink.harness.outcome import Judged, headline, judge

@@ -9,14 +9,14 @@ import numpy as np
 import pytest
 
 from tests.seeds import Seeds
+from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.kernels import frontier as frontiers, run
 from weaklink.checker.kernels.frontier import frontier as climbing, partitions, project
 from weaklink.checker.kernels.walk import CUT, DEAD, DONE, JOIN, STOPPED
-from weaklink.checker.model import UNKNOWN
+from weaklink.checker.model import UNKNOWN, Model
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.common import Decision, Meter, Scan, finished
-from weaklink.checker.search.decide import now
 from weaklink.checker.search.frontier import frontier
 
 
@@ -192,7 +192,7 @@ def test_windows_of_models_with_fewer_states_die_only_where_there_is_no_order(
     assert dead > seeds.cases / 3
 
 
-class Wheel:
+class Wheel(Model):
     """Three states in a circle; `turn` goes to the next one."""
 
     def initial(self) -> int:

@@ -17,7 +17,7 @@ USER = """
 from weaklink import UNKNOWN, CasRegister, History, Model, Op, Result, check, load
 
 
-class Light:
+class Light(Model):
     def initial(self) -> bool:
         return False
 
@@ -27,7 +27,7 @@ class Light:
         return state if result is UNKNOWN or result == state else None
 
 
-def judge(model: Model[bool], ops: list[Op]) -> Result:
+def judge(model: Model, ops: list[Op]) -> Result:
     return check(History(ops), model, time_limit="2s", explain=False)
 
 

@@ -10,8 +10,8 @@ import pytest
 from by_hand import fault, h, lost, merged, ok
 
 from weaklink import UNKNOWN, CasRegister, Kv, KvAppend, Linearizable, Mutex, Register, check
-from weaklink.checker.search import budget as budgets
-from weaklink.checker.search.budget import TimeBudget, Unlimited
+from weaklink.checker import budget as budgets
+from weaklink.checker.budget import TimeBudget, Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN as DONT_KNOW, VALID
 from weaklink.harness.error import UserError
 from weaklink.harness.history import History

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.run.lost import Lost
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 from weaklink.harness.history import History
 from weaklink.harness.op import Op

@@ -14,7 +14,6 @@ from by_hand import lost, merged, ok
 from tests.seeds import Seeds
 from weaklink import MODELS, MultiRegister, check
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.explain.illegal_step import shown
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
 
 
@@ -224,7 +223,7 @@ def test_states_have_words(name: str, rows: list[Any], said: str) -> None:
     state = model.initial()
     for task in encode(merged(*rows), model, None if "multi" in name else "key").tasks[0]:
         state = model.step(state, task.f, task.value, task.result)
-    assert said in shown(model, state)
+    assert said in model.show(state)
 
 
 def test_states_of_many_keys_go_to_other_processes() -> None:

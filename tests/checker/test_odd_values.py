@@ -24,7 +24,7 @@ def odd(rng: random.Random, model: Any) -> list[list[Any]]:
     """A few operations that the model knows, of any values and answers."""
     rows = []
     for i in range(rng.randint(1, 3)):
-        f = rng.choice(sorted({*model.fs, *getattr(model, "aliases", ())}))
+        f = rng.choice(sorted({*model.fs, *model.aliases}))
         fields = {"key": rng.choice(KEYS)} if rng.random() < 0.3 else {}
         end = rng.choice(("ok", "ok", "ok", "fail", "info"))
         if end == "fail" and rng.random() < 0.5:

@@ -17,8 +17,8 @@ from test_linearizable import hard
 from tests.seeds import Seeds
 from weaklink import MODELS, CasRegister, Kv, Linearizable, check
 from weaklink.checker import online
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.online import Online
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, VALID, Result
 from weaklink.harness.history import History
 from weaklink.harness.op import INFO, INVOKE, Op

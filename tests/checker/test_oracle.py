@@ -56,7 +56,7 @@ def explained(model: Any, history: History, wrong: str) -> str:
 def test_every_operation_of_every_model_is_drawn_with_a_right_answer() -> None:
     for name, make in MODELS.items():
         model = make()
-        aliases, left = getattr(model, "aliases", {}), set(model.fs)
+        aliases, left = model.aliases, set(model.fs)
         for case in range(300):
             if not left:
                 break

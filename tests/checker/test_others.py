@@ -18,7 +18,7 @@ from weaklink import (
     Stats,
     checker,
 )
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Checker, Result
 from weaklink.harness.contracts.protocol import Dump
 from weaklink.harness.fault_interval import bands

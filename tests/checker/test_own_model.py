@@ -12,7 +12,7 @@ from typing import Any, get_type_hints
 import pytest
 from by_hand import lost, merged, ok
 
-from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, check
+from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, Model, check
 from weaklink.harness import cli
 from weaklink.harness.commands.check import workloads
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
@@ -199,3 +199,12 @@ def test_a_model_that_does_not_know_unseen_answers_is_still_explained() -> None:
     history = merged(ok(0, 5, 0, "double", 2), ok(1, 9, 1, "double", 3), ok(2, 20, 2, "double", 4))
     result = check(history, Doubled())
     assert result.verdict == INVALID and result.anomalies
+
+
+def test_a_misspelt_member_is_an_error_and_a_helper_is_none() -> None:
+    with pytest.raises(TypeError, match="Slip has `knid`: did you mean `kind`"):
+        type("Slip", (Model,), {"knid": lambda *_: 0})
+    plain = type("Plain", (Bank,), {"refusal": frozenset({"empty"})})
+    with pytest.raises(UserError, match="Plain has `refusal`: did you mean `refusals`"):
+        check([], plain)
+    type("Fine", (Model,), {"refund": 1, "find": 1, "_kinds": 1, "lands": 1, "land": 1})

@@ -13,12 +13,12 @@ from by_hand import merged, ok
 from test_linearizable import hard, hard_and_easy
 
 from weaklink import CasRegister, check
+from weaklink.checker.budget import Unlimited, compiling, default_budget, tell_compiling
+from weaklink.checker.decide.decide import KeyVerdict
+from weaklink.checker.decide.rounds import Reached
+from weaklink.checker.decide.workers import Workers, share
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import Encoded
-from weaklink.checker.search.budget import Unlimited, compiling, default_budget, tell_compiling
-from weaklink.checker.search.decide import KeyVerdict
-from weaklink.checker.search.rounds import Reached
-from weaklink.checker.search.workers import Workers, share
 from weaklink.harness.clock import SECOND
 
 LIMIT = 1 << 30
@@ -136,7 +136,7 @@ def test_no_worker_is_left_when_who_asks_is_interrupted() -> None:
         run(CasRegister(), encoded, Interrupted())
     children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
     assert not any(
-        b"weaklink.checker.search.workers" in Path(f"/proc/{c}/cmdline").read_bytes()
+        b"weaklink.checker.decide.workers" in Path(f"/proc/{c}/cmdline").read_bytes()
         for c in children
     )
 

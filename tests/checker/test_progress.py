@@ -10,13 +10,13 @@ import pytest
 from oracle import is_legal
 
 from tests.seeds import Seeds
+from weaklink.checker.decide.decide import decide
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import FOREVER, Task, until
 from weaklink.checker.kernels import dive
 from weaklink.checker.kernels.frontier import frontier as kernel_frontier
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.common import MOST_HARD, Meter, Progress, Scan
-from weaklink.checker.search.decide import decide
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
 

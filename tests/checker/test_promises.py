@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.budget import default_budget
 from weaklink.checker.promises import Judged, Kept
-from weaklink.checker.search.budget import default_budget
 from weaklink.harness.clock import SECOND
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.drawn import operations

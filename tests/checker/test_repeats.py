@@ -15,12 +15,12 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import MODELS, FifoQueue, check
+from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import FOREVER, Task, until
 from weaklink.checker.model import UNKNOWN
 from weaklink.checker.search.all_stacks import EMPTY, Sets
 from weaklink.checker.search.common import finished
-from weaklink.checker.search.decide import now
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE, OK, Op

@@ -10,10 +10,10 @@ from by_hand import call, h, merged, ok
 
 from tests.seeds import Seeds
 from weaklink import CasRegister, Linearizable
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.revisions import Revisions
 from weaklink.checker.run.lost import Lost
 from weaklink.checker.run.restored import Branched, branches
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
 from weaklink.harness.history import History
 

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.checker.budget import default_budget
 from weaklink.checker.run import said
-from weaklink.checker.search.budget import default_budget
 from weaklink.harness.clock import SECOND
 from weaklink.harness.commands.check import check, terms
 from weaklink.harness.commands.words import never_seen

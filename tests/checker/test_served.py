@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import fault, merged
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.run.availability import Availability
 from weaklink.checker.run.served import Clients
-from weaklink.checker.search.budget import Unlimited
 
 NODES = ("n1", "n2", "n3")
 DOWN, UP, END = 3000, 4000, 15_000  # ms: n2 is killed, is up again, and all is over

@@ -13,15 +13,15 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import MODELS
+from weaklink.checker.budget import Unlimited
+from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.string_abstraction import live, without_dark
 from weaklink.checker.encode.tasks import Task, forget
 from weaklink.checker.explain import minimize, verify_core
 from weaklink.checker.explain.core import Core, contradicts
 from weaklink.checker.explain.minimize import anchored, without_idle
-from weaklink.checker.search.budget import Unlimited
-from weaklink.checker.search.decide import now
-from weaklink.checker.search.unknown_start import Anywhere, From, Starts
+from weaklink.checker.explain.unknown_start import Anywhere, From, Starts
 from weaklink.harness.history import History
 
 

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from typing import Any
 
 from tests.seeds import Seeds
-from weaklink.checker.encode.tasks import FOREVER, Head, Task, Tasks, columns
+from weaklink.checker.decide.decide import MOST_STEPS, laid_out
+from weaklink.checker.encode.tasks import FOREVER, Task, Tasks, columns
 from weaklink.checker.kernels.states import states_of
 from weaklink.checker.kernels.steps import Steps, steps_of
-from weaklink.checker.model import UNKNOWN, same
+from weaklink.checker.model import UNKNOWN, Head, same
 from weaklink.checker.models.lock import Mutex
 from weaklink.checker.models.register import CasRegister, Register
 from weaklink.checker.search.common import Scan
-from weaklink.checker.search.decide import MOST_STEPS, laid_out
 from weaklink.checker.search.state_table import States, Table
 
 VALUES: tuple[Any, ...] = (None, 0, 1, True, "a", (1,), 2)

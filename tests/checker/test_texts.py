@@ -11,10 +11,9 @@ from tests.seeds import Seeds
 from weaklink import KvAppend
 from weaklink.checker.encode.by_columns import by_columns
 from weaklink.checker.encode.encode import one_by_one
-from weaklink.checker.encode.tasks import Head
 from weaklink.checker.kernels.states import states_of
 from weaklink.checker.kernels.texts import DARK, texts
-from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN
+from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, Head
 from weaklink.checker.search.state_table import ILLEGAL
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INVOKE, OK, Op

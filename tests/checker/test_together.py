@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from tests.seeds import Seeds
 from weaklink import MODELS
+from weaklink.checker.budget import Unlimited
+from weaklink.checker.decide.decide import KeyVerdict, now
 from weaklink.checker.encode import values
 from weaklink.checker.encode.by_columns import by_columns
 from weaklink.checker.kernels.keys import decide_together
-from weaklink.checker.search.budget import Unlimited
-from weaklink.checker.search.decide import KeyVerdict, now
 from weaklink.harness.history import History
 
 

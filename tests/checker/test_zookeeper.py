@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from tests.checker.by_hand import merged, ok
 from tests.checker.service import NODES, Service
 from tests.seeds import Seeds
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 from weaklink.harness.contracts.protocol import Dump

@@ -17,7 +17,7 @@ import yaml
 from msgspec.structs import replace
 
 from tests.harness.perfect import play
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness import generator as gen
 from weaklink.harness.build import load_plan
 from weaklink.harness.clock import MS, SECOND

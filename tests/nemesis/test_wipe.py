@@ -6,8 +6,8 @@ import pytest
 
 from tests.checker.by_hand import fault as told, merged
 from tests.nemesis.world import World, package
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.run.faults import Faults
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.nemesis import Kill, Start, Wipe
 from weaklink.nemesis.member import KillAndWipe, add, remove
 

@@ -20,7 +20,7 @@ from anomalies_by_hand import (
 from msgspec.structs import replace
 
 from weaklink import Availability
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness import report
 from weaklink.harness.clock import MS
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Result

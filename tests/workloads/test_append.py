@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness.perfect import invocations, play
 from weaklink import Transactions
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness import generator as gen
 from weaklink.harness.build import load_plan
 from weaklink.harness.clock import MS, SECOND

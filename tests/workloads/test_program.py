@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.perfect import play
 from tests.seeds import Seeds
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness import generator as gen
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.contracts.checker import Result

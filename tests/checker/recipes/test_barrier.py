@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import call, fault, merged
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.barrier import EARLY, LEFT, MIXED, Barrier, Pace
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32

@@ -9,8 +9,8 @@ import pytest
 
 from tests.checker.by_hand import call, merged
 from tests.seeds import Seeds
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.config import BACK, EARLY, MIX, UNASKED, Config
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32

@@ -9,8 +9,8 @@ from typing import Any
 from tests.checker.by_hand import merged
 from tests.checker.recipes.counter_oracle import is_legal
 from tests.seeds import Seeds
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.counter import Count
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.history import History
 
 

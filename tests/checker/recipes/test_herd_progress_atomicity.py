@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from tests.checker.by_hand import call, fault, h, merged
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.lock import Atomicity, Herd, Progress
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import Result
 
 SECOND = 1000  # in ms

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import call, merged
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.leader import AFTER, FELL, Leader
 from weaklink.checker.recipes.lock import BACK, LEADER
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import call, merged
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.lock import BACK, LOCK, TWICE, Lock
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.history import History
 
 Z = 1 << 32

@@ -9,8 +9,8 @@ import pytest
 
 from tests.checker.by_hand import call, merged
 from tests.seeds import Seeds
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.queue import LOST, NOWHERE, ORDER, TWICE, Queue
-from weaklink.checker.search.budget import Unlimited
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.model import UNKNOWN, fitting, freeze
+from weaklink.checker.model import UNKNOWN, freeze
 from weaklink.checker.models.kv import Kv
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
@@ -21,7 +21,7 @@ def is_right(history: History, bound: int | None, versions: int | None) -> bool:
     """Whether some moments of the changes make every read right within both bounds, each by
     itself. Times are whole numbers."""
     calls = history.calls
-    model = fitting(Kv(), [call.invoke.f for call in calls])
+    model = Kv().of([call.invoke.f for call in calls])
     changes = []
     for call in calls:
         op, done = call.invoke, call.completion

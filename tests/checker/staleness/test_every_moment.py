@@ -9,7 +9,7 @@ import pytest
 from tests.checker.staleness.every_moment import Dice, is_right
 from tests.seeds import Seeds
 from weaklink import BoundedStaleness
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, VALID
 
 

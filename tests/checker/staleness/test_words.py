@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.checker.by_hand import h, lost, merged, ok
 from weaklink import BoundedStaleness
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.clock import MS
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 

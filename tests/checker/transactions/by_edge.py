@@ -8,8 +8,8 @@ from typing import Any
 
 from every_level import Transaction, replays
 
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.search.budget import Unlimited
 from weaklink.checker.transactions.judge import Verdict, judge
 from weaklink.checker.transactions.level import (
     ATOMIC,

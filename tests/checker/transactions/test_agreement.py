@@ -16,7 +16,7 @@ from every_level import transactions
 
 from tests.seeds import Seeds
 from weaklink import Transactions
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.transactions.judge import judge, judge_all
 from weaklink.checker.transactions.level import (
     LEVELS,

@@ -9,7 +9,7 @@ from by_hand import fault, h, merged
 from txn_history import t, txns
 
 from weaklink import Transactions
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 from weaklink.harness.history import History
 

@@ -13,7 +13,7 @@ from every_level import Transaction, drawn, history, holds
 from msgspec.structs import replace
 from txn_history import t, txns
 
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.transactions import Transactions
 from weaklink.checker.transactions.level import level
 from weaklink.checker.transactions.observed import BREAKS

@@ -10,7 +10,7 @@ import pytest
 from by_edge import right
 from every_level import Transaction, seen, transactions
 
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.transactions.judge import judge
 from weaklink.checker.transactions.level import LEVELS, Level
 from weaklink.checker.transactions.observed import observed as came

@@ -13,8 +13,8 @@ from by_edge import Proven, right
 from every_level import Transaction, seen
 
 from tests.seeds import Seeds
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.kernels import precedence as compiled
-from weaklink.checker.search.budget import Unlimited
 from weaklink.checker.transactions import events, judge as engine, precedence
 from weaklink.checker.transactions.judge import judge, judge_all
 from weaklink.checker.transactions.level import LEVELS, Level, implied, level

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from weaklink import Transactions
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.transactions import judge as engine
 from weaklink.checker.transactions.level import Level
 from weaklink.checker.transactions.observed import Observed

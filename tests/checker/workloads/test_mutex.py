@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import MS, call, merged
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.workloads.mutex import Mutex
 
 TWO = (call(0, 10, 1, "acquire", answer=5), call(20, 30, 2, "acquire", answer=6))

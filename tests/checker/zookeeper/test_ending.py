@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.checker.by_hand import fault, h, ok
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.harness.contracts.protocol import Dump
 

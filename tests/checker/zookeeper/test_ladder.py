@@ -15,9 +15,9 @@ from tests.checker.by_hand import merged, ok
 from tests.checker.service import Service
 from tests.checker.zookeeper.brute import random_history
 from tests.seeds import Seeds
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
-from weaklink.checker.search.budget import Unlimited
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.checker.zookeeper.levels import GUARANTEES, RUNGS, first_stale, session_guarantees
 from weaklink.checker.zookeeper.place import witness

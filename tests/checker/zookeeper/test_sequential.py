@@ -15,7 +15,7 @@ from tests.checker.by_hand import MS, merged, ok
 from tests.checker.zookeeper import brute
 from tests.checker.zookeeper.brute import Did, Registers, Tree, has_order, random_history
 from tests.seeds import Seeds
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.zookeeper.search import ordered, sequential
 
 

@@ -14,7 +14,7 @@ from tests.seeds import Seeds
 from tests.systems.storm import Run, register_op, run_storm
 from tests.systems.zookeeper.witness import complaints
 from weaklink import CasRegister, Register, check
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.harness.build import system as build
 from weaklink.harness.clock import MS, SECOND

@@ -12,7 +12,7 @@ from tests.seeds import Seeds
 from tests.workloads.fake_zookeeper import World
 from tests.workloads.recipe_run import losing, run
 from weaklink.bugs.recipes import VARIANTS
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history import History

@@ -11,7 +11,7 @@ import pytest
 from tests.seeds import Seeds
 from tests.workloads.recipe_run import losing, run
 from weaklink.bugs.recipes import VARIANTS
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, VALID, Result
 from weaklink.harness.contracts.workload import CORRECT, SAFETY, Workload
 from weaklink.harness.op import OK

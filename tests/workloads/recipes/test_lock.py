@@ -11,7 +11,7 @@ from tests.seeds import Seeds
 from tests.workloads.fake_zookeeper import World
 from tests.workloads.recipe_run import losing, run
 from weaklink.bugs.recipes import VARIANTS
-from weaklink.checker.search.budget import Unlimited
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.protocol import Complete

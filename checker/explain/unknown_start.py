@@ -9,7 +9,7 @@ from typing import Any
 
 from weaklink.checker.encode.tasks import FOREVER, Task, classes
 from weaklink.checker.explain.core import observing
-from weaklink.checker.model import BLIND, UNKNOWN, UPDATE, tag
+from weaklink.checker.model import BLIND, UNKNOWN, UPDATE, Model, Wrapper, tag
 from weaklink.checker.models.register import CasRegister, Register
 from weaklink.checker.search.common import Scan
 from weaklink.checker.search.depth_first import states_passed
@@ -47,7 +47,7 @@ class Starts:
     what operations need: see checker/explain/minimize.py.)
     """
 
-    def __init__(self, model: Any, tasks: Sequence[Task]) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
         self.model, self.tasks = model, tasks
         self._states: list[Any] | None = None
 
@@ -59,7 +59,7 @@ class Starts:
         if self._states is None:
             table = Table(self.model, classes(self.tasks)[0])
             self._states = table.states if table.close(MOST_STATES, 100_000) else []
-        if self._states or hasattr(self.model, "needs"):
+        if self._states or self.model.defines(Model.needs):
             return self._states
         return self._passed.at(moment)
 
@@ -71,7 +71,7 @@ class Starts:
     def observes(self) -> Callable[[Task], bool]:
         """Tells of each of the tasks whether it never changes the state."""
         known = observing(self.model, self.tasks)
-        is_known = hasattr(self.model, "kind") or any(map(known, self.tasks))
+        is_known = self.model.defines(Model.kind) or any(map(known, self.tasks))
         return known if is_known else self._passed.observes
 
 
@@ -88,7 +88,7 @@ def _looked_for(tasks: Iterable[Task]) -> list[Any]:
 class _Passed:
     """What an object goes through in any order of a history that has none."""
 
-    def __init__(self, model: Any, tasks: Sequence[Task]) -> None:
+    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
         scan = Scan(model, tasks, drop=False)
         self._found = states_passed(scan, SLICES)
         self._states = scan.table.states
@@ -110,33 +110,27 @@ class _Passed:
         return task.at not in self._changing
 
 
-class From:
+class From(Wrapper):
     """The model of an object that begins in a given state."""
 
-    def __init__(self, model: Any, state: Any) -> None:
+    def __init__(self, model: Model, state: Any) -> None:
+        super().__init__(model)
         self._state = state
-        self.step = model.step
-        for name in ("kind", "lands"):
-            if hasattr(model, name):
-                setattr(self, name, getattr(model, name))
 
     def initial(self) -> Any:
         """The given state."""
         return self._state
 
 
-class Anywhere:
+class Anywhere(Wrapper):
     """The model of an object that begins in any one of `starts`: nowhere yet, until an operation
     START says in which, or a blind one makes that indifferent. An order from one of the states
     exists exactly if one exists here with the tasks `start_tasks`, which may be left out.
     """
 
-    def __init__(self, model: Any, starts: Sequence[Any]) -> None:
-        self._model, self._starts = model, starts
-        if hasattr(model, "kind"):
-            self.kind = self._kind
-        if hasattr(model, "lands"):
-            self.lands = self._lands
+    def __init__(self, model: Model, starts: Sequence[Any]) -> None:
+        super().__init__(model)
+        self._starts = starts
 
     def initial(self) -> Any:
         """Nowhere yet."""
@@ -147,17 +141,18 @@ class Anywhere:
         if f == START:
             return self._starts[value] if state is NOWHERE else None
         if state is not NOWHERE:
-            return self._model.step(state, f, value, result)
-        if hasattr(self, "kind") and self.kind(f, value, result) == BLIND:
-            return self._model.step(self._starts[0], f, value, result)
+            return self.model.step(state, f, value, result)
+        if self.kind(f, value, result) == BLIND:
+            return self.model.step(self._starts[0], f, value, result)
         return None
 
-    def _kind(self, f: str, value: Any, result: Any) -> int:
-        kind: int = UPDATE if f == START else self._model.kind(f, value, result)
-        return kind
+    def kind(self, f: str, value: Any, result: Any) -> int:
+        """START changes the state."""
+        return UPDATE if f == START else self.model.kind(f, value, result)
 
-    def _lands(self, f: str, value: Any, result: Any) -> Any:
-        return self._starts[value] if f == START else self._model.lands(f, value, result)
+    def lands(self, f: str, value: Any, result: Any) -> Any:
+        """START leads to the state that it chooses."""
+        return self._starts[value] if f == START else self.model.lands(f, value, result)
 
     def start_tasks(self) -> list[Task]:
         """A START task for each possible state; each may have happened or not."""

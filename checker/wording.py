@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
@@ -46,6 +46,17 @@ def value(item: Any) -> str:
     count = f" ({len(item)})"
     end = text[-34 + len(count) :]
     return "[..., " + (end[end.find(", ") + 2 :] if ", " in end else end) + count
+
+
+def items(values: Iterable[Any]) -> str:
+    """The first dozen of values that have no order.
+
+    >>> items({2, 1})
+    '1, 2'
+    """
+    ordered = sorted(values, key=repr)
+    text = ", ".join(map(value, ordered[:12]))
+    return text + (f", ... {len(ordered)} in all" if len(ordered) > 12 else "")
 
 
 def state(item: Any) -> str:

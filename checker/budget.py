@@ -1,4 +1,4 @@
-"""Budgets: how much time and memory a check may take. The one file of this room that looks at the
+"""Budgets: how much time and memory a check may take. Only this file of a check looks at the
 clocks, and at how much memory this process has.
 
 Time limits count processor time, so that a verdict does not depend on how busy the machine is. A

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from msgspec import Struct
 
+from weaklink.checker.budget import bytes_words
+from weaklink.checker.decide.decide import KeyVerdict, decide
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.search.budget import bytes_words
+from weaklink.checker.model import Model
 from weaklink.checker.search.common import Meter, Progress
-from weaklink.checker.search.decide import KeyVerdict, decide
 from weaklink.harness.contracts.checker import Budget
 
 FIRST_ROUND = 8  # slices of work for a key
@@ -104,7 +105,7 @@ class Rounds(Generic[T]):
         return False
 
 
-def deciding(model: Any, keys: Mapping[int, Sequence[Task]]) -> dict[int, Work[KeyVerdict]]:
+def deciding(model: Model, keys: Mapping[int, Sequence[Task]]) -> dict[int, Work[KeyVerdict]]:
     """The work of deciding each key by its place among the history's keys."""
 
     def work(tasks: Sequence[Task]) -> Work[KeyVerdict]:

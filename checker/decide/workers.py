@@ -18,21 +18,22 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from types import MappingProxyType
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from msgspec import Struct
 
-from weaklink.checker.encode.tasks import Task
-from weaklink.checker.search.budget import (
+from weaklink.checker.budget import (
     TimeBudget,
     budget_after,
     compiling,
     default_budget,
     tell_compiling,
 )
-from weaklink.checker.search.decide import KeyVerdict
-from weaklink.checker.search.processes import working
-from weaklink.checker.search.rounds import Reached, Rounds, deciding
+from weaklink.checker.decide.decide import KeyVerdict
+from weaklink.checker.decide.rounds import Reached, Rounds, deciding
+from weaklink.checker.encode.tasks import Task
+from weaklink.checker.model import Model
+from weaklink.checker.processes import working
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.contracts.checker import Budget
 
@@ -47,7 +48,7 @@ class Job(Struct, frozen=True):
     of `limit` ns of processor time for each worker, `spent` are gone; `end` is when the wall-clock
     limit is reached; `memory` is in bytes."""
 
-    model: Any
+    model: Model
     keys: dict[int, Sequence[Task]]
     spent: Nanos
     end: Nanos
@@ -93,7 +94,7 @@ class Workers:
         self.failed: str | None = None
 
     def run(
-        self, model: Any, keys: Mapping[int, Sequence[Task]], memory_limit: int, budget: Budget
+        self, model: Model, keys: Mapping[int, Sequence[Task]], memory_limit: int, budget: Budget
     ) -> None:
         """Decide the keys within the budget; no process is left."""
         for place in keys:
@@ -111,7 +112,7 @@ class Workers:
             return
         with ExitStack() as stack:
             workers = [
-                stack.enter_context(working(order, "weaklink.checker.search.workers"))
+                stack.enter_context(working(order, "weaklink.checker.decide.workers"))
                 for order in orders
             ]
             self._listen(workers, budget)

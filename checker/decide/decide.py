@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import Task, Tasks, columns
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
-from weaklink.checker.model import fitting
+from weaklink.checker.model import Model
 from weaklink.checker.models.queue import Stack
 from weaklink.checker.search.all_stacks import all_stacks
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
@@ -46,14 +46,14 @@ Deciding = Generator[None, None, KeyVerdict]  # yields now and then, returns wha
 
 
 def decide(
-    model: Any, tasks: Sequence[Task], meter: Meter, progress: Progress | None = None
+    model: Model, tasks: Sequence[Task], meter: Meter, progress: Progress | None = None
 ) -> Deciding:
     """Decide one key; `progress` is told how far it has come. Stop it at any yield by closing
     it."""
     progress = progress or Progress()
     tasks = columns(tasks)
-    if hasattr(model, "of"):
-        model = fitting(model, tasks.fs())
+    if model.defines(Model.of):
+        model = model.of(tasks.fs())
     fit = registry.find(model, tasks)
     if fit is not None:
         end = yield from fit.judge.first_violation(model, tasks)
@@ -68,7 +68,7 @@ def decide(
     return verdict
 
 
-def _search(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
+def _search(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
     """The kernel where it is loaded, or the key is long enough to be worth loading it at once; else
     the searches in Python, and the kernel for what they do not decide soon."""
     if type(model) in PUTS:
@@ -89,7 +89,7 @@ def _search(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Decid
     return verdict
 
 
-def _of_puts(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
+def _of_puts(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
     """A queue, a stack or a list, which have too many states for a table. Only a stack can have
     too many places for the search by answers, so another search takes turns with that."""
     answers = Answers(model, tasks)
@@ -111,7 +111,7 @@ def _of_puts(model: Any, tasks: Tasks, meter: Meter, progress: Progress) -> Deci
 
 
 def _compete(
-    model: Any,
+    model: Model,
     tasks: Tasks,
     meter: Meter,
     progress: Progress,
@@ -161,7 +161,7 @@ def verdict_of(tasks: Tasks, end: int | None, algorithm: str) -> KeyVerdict:
     return KeyVerdict(False, algorithm, end, tasks.ending(end).at)
 
 
-def laid_out(model: Any, tasks: Tasks, *, soon: bool = False) -> Steps | None:
+def laid_out(model: Model, tasks: Tasks, *, soon: bool = False) -> Steps | None:
     """A key as the kernel goes through it; None where the table of its states would be too big, or
     could not be asked for soon."""
     from weaklink.checker.kernels.states import states_of
@@ -175,7 +175,7 @@ def laid_out(model: Any, tasks: Tasks, *, soon: bool = False) -> Steps | None:
 
 
 def compiled(
-    model: Any,
+    model: Model,
     tasks: Sequence[Task],
     steps: Scan | Steps,
     meter: Meter,
@@ -187,10 +187,9 @@ def compiled(
     return frontier(steps, meter, progress or Progress(), lambda: _easier(model, columns(tasks)))
 
 
-def _easier(model: Any, tasks: Tasks) -> Steps | None:
+def _easier(model: Model, tasks: Tasks) -> Steps | None:
     """The key laid out by a relaxed model, which allows more; None where there is none."""
-    relaxed = getattr(model, "relaxed", None)
-    easier = relaxed(tasks.classes) if relaxed else None
+    easier = model.relaxed(tasks.classes)
     if easier is None:
         return None
     model, heads = easier
@@ -208,7 +207,7 @@ def _slice(search: Search) -> Decision | None:
 
 
 def now(
-    model: Any, tasks: Sequence[Task], slices: int, memory: int = 1 << 40
+    model: Model, tasks: Sequence[Task], slices: int, memory: int = 1 << 40
 ) -> tuple[KeyVerdict | None, int]:
     """Decide within so many slices of work, or None; and how many it took. `memory` is in bytes,
     counted by what the searches remember."""
