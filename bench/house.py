@@ -73,10 +73,14 @@ def main() -> None:
         graph = imports(texts)
         knots = [knot for knot in nx.strongly_connected_components(graph) if len(knot) > 1]
         folders = Counter(path.rpartition("/")[0] for path in texts)
+        lines: Counter[str] = Counter()
+        for path, text in texts.items():
+            lines[path.partition("/")[0]] += text.count("\n")
         single = [name for name, count in graph.in_degree() if count == 1]
         for what, value in {
             "source files": len(texts),
-            "lines": sum(text.count("\n") for text in texts.values()),
+            "lines": lines.total(),
+            **{f"  of {room}/": lines[room] for room in ROOMS},
             "modules in cycles of imports": sum(map(len, knots)),
             "files in the longest folder": max(folders.values()),
             "files with one importer": len(single),
