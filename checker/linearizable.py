@@ -16,8 +16,8 @@ from weaklink.checker.decide.decide import KeyVerdict
 from weaklink.checker.decide.rounds import Reached, Rounds, deciding
 from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.encode.tasks import Encoded, Task
-from weaklink.checker.explain.contradiction import say_at
 from weaklink.checker.explain.explain import explain
+from weaklink.checker.explain.words.operations import say_at
 from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
 from weaklink.checker.search.kernel_choice import is_loaded
 from weaklink.harness.clock import show

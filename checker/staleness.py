@@ -49,9 +49,10 @@ from weaklink.checker.encode.encode import Unfit, encode
 from weaklink.checker.encode.tasks import FOREVER, Encoded, Task, columns
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import Chain, Violation
-from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, real_time
 from weaklink.checker.explain.explain import anomaly_of, explain
+from weaklink.checker.explain.words import lists
+from weaklink.checker.explain.words.operations import say
 from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model, tag
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
@@ -266,7 +267,7 @@ class _Judging:
         """A read that is too many versions behind."""
         history = self._history
         last = max(late.tasks[:2], key=lambda task: task.ret if task.must else -1)
-        story = append_only.tell(history, late, last)
+        story = lists.tell(history, late, last)
         sentence, said = story.sentence, "writes took effect in another order than they were made"
         if late.tasks[1].f == "read":
             count = versions_behind(chain, late.tasks[1])

@@ -1,1 +1,1 @@
-"""Algorithms that decide a key without a search, each with what explains its violations."""
+"""Algorithms that decide a key without a search, and name what contradicts what."""

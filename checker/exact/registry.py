@@ -16,10 +16,8 @@ from weaklink.checker.exact import (
     versioned,
 )
 from weaklink.checker.exact.containers import Monitor, Rules
-from weaklink.checker.explain.core import Explanation
 from weaklink.checker.model import Model
 from weaklink.checker.models.queue import FifoQueue, PriorityQueue, Stack
-from weaklink.harness.history import History
 
 QUEUE = Monitor(FifoQueue, Rules(queue.contradiction, queue.many))
 STACK = Monitor(Stack, Rules(stack.contradiction, stack.many))
@@ -44,10 +42,6 @@ class Judge(Protocol):
 
     def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Any:
         """Why the prefix up to rank `end` has no order, or None."""
-        ...
-
-    def tell(self, history: History, violation: Any, last: Task) -> Explanation:
-        """The story of a violation; `last` is the operation at whose return it was complete."""
         ...
 
 

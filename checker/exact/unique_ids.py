@@ -12,13 +12,9 @@ from collections.abc import Generator, Hashable, Sequence
 
 from msgspec import Struct
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.explain.contradiction import say
-from weaklink.checker.explain.core import Explanation, explanation_of
 from weaklink.checker.model import Model, tag
 from weaklink.checker.models.number import UniqueIds
-from weaklink.harness.history import History
 
 
 class Twice(Struct, frozen=True):
@@ -55,11 +51,3 @@ def twice(tasks: Sequence[Task]) -> Twice | None:
         if first is not task:
             return Twice(first, task)
     return None
-
-
-def tell(history: History, duplicate: Twice, last: Task) -> Explanation:
-    """The story of an id that was given out twice."""
-    first, second = say(history, duplicate.first), say(history, duplicate.second)
-    gap = wording.gap(second.returned, first.returned)
-    sentence = f"{second.whole}, {gap} {first} had {first.came}"
-    return explanation_of((duplicate.first, duplicate.second), (), sentence, duplicate.kind)

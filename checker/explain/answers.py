@@ -24,8 +24,8 @@ from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import unanswered
 from weaklink.checker.encode.string_abstraction import live
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
-from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.minimize import MOST_IDLE, without_idle
+from weaklink.checker.explain.words.operations import say
 from weaklink.checker.model import OBSERVER, UNKNOWN, Model, is_bundled
 from weaklink.checker.models.lock import FencedLock, LeasedLock
 from weaklink.checker.models.register import VersionedRegister

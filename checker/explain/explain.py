@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from itertools import islice
 from typing import Any
 
@@ -16,7 +16,6 @@ from weaklink.checker.exact import registry, unique_values
 from weaklink.checker.explain import verify_core
 from weaklink.checker.explain.answers import MOST_NAMED, Answers, hidden_answers, naming
 from weaklink.checker.explain.attempts import how_far
-from weaklink.checker.explain.contradiction import say, tell
 from weaklink.checker.explain.core import (
     Core,
     Explanation,
@@ -28,6 +27,8 @@ from weaklink.checker.explain.core import (
 from weaklink.checker.explain.headline import headline, increments, with_older_read
 from weaklink.checker.explain.minimize import shrink, without_idle
 from weaklink.checker.explain.unknown_start import From
+from weaklink.checker.explain.words import ids, lists, queues, registers, sets, versions
+from weaklink.checker.explain.words.operations import say
 from weaklink.checker.model import OBSERVER, UNKNOWN, Model, Wrapper, same, tag, unseen
 from weaklink.checker.models.lock import FencedLock, fence
 from weaklink.checker.models.register import is_pair
@@ -38,6 +39,16 @@ from weaklink.harness.history import History
 
 MOST_OPS = 500  # of a window, nearest to the failing operation
 SLICES = 64  # of work to find out whether a violation rests on an answer that was given later
+
+TELL: dict[str, Callable[[History, Any, Task], Explanation]] = {  # by exact algorithm
+    "growing": lists.tell,
+    "queue monitor": queues.tell,
+    "stack monitor": queues.tell,
+    "priority queue monitor": queues.tell,
+    "set monitor": sets.tell,
+    "unique ids": ids.tell,
+    "versions": versions.tell,
+}
 
 
 def explain(
@@ -61,10 +72,10 @@ def explain(
     verified: bool | None
     answers = Answers(history, given, tasks, last, budget)
     if fit is not None and violation is not None:
-        story = fit.judge.tell(history, violation, last)
+        story = TELL[fit.name](history, violation, last)
         verified = _is_alone(fit.judge, model, story, tasks, verdict.end) or None
     elif values is not None and contradiction is not None:
-        story = tell(history, values, contradiction, last)
+        story = registers.tell(history, values, contradiction, last)
         story = replace(
             story, judged=tuple(unique_values.standalone(values, contradiction, verdict.end))
         )

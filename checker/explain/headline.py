@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import append_only, lifetimes, versioned
-from weaklink.checker.explain.contradiction import say
 from weaklink.checker.explain.core import Explanation, real_time
+from weaklink.checker.explain.words.operations import say
 from weaklink.checker.model import READS, UNKNOWN, Model, same, tag
 from weaklink.checker.models.lock import fence
 from weaklink.harness.contracts.checker import Edge

@@ -1,0 +1,1 @@
+"""What a violation is called and how it is told: one file for each kind of object."""

@@ -1,0 +1,44 @@
+"""Versioned registers: which answers contradict one another, and how."""
+
+from __future__ import annotations
+
+from weaklink.checker import wording
+from weaklink.checker.encode.tasks import Task
+from weaklink.checker.exact import append_only
+from weaklink.checker.exact.versioned import MISTOLD, PARTED, REFUSED, Violation
+from weaklink.checker.explain.core import Explanation, explanation_of
+from weaklink.checker.explain.words import lists
+from weaklink.checker.explain.words.operations import say
+from weaklink.checker.models.register import version_in
+from weaklink.harness.history import History
+
+
+def tell(history: History, violation: Violation | append_only.Violation, last: Task) -> Explanation:
+    """The story of a violation; `last` is the operation at whose return it was complete."""
+    if isinstance(violation, append_only.Violation):
+        return lists.tell(history, violation, last)
+    sentence = _words(history, violation, last)
+    return explanation_of((*violation.tasks, last), (), sentence, violation.kind)
+
+
+def _words(history: History, violation: Violation, last: Task) -> str:
+    phrases = [say(history, task).whole for task in violation.tasks]
+    version = f"version {violation.version}"
+    if violation.kind == MISTOLD:
+        answer = wording.value(violation.tasks[0].result)
+        return f"{phrases[0]} with {answer}, though it can only have made {version}"
+    if violation.kind == append_only.DOUBLED:
+        return f"{phrases[0]}, and {phrases[1]}: both made {version}"
+    if violation.kind == PARTED:
+        if len(phrases) == 1:
+            return f"{phrases[0]}, which is not what was there at first"
+        return f"{phrases[1]}, though {phrases[0]}: {version} has two values"
+    if violation.kind == REFUSED:
+        return f"{phrases[0]}, though the version cannot have been another one all that time"
+    task = violation.tasks[0] if violation.tasks[0].must else last
+    by, missing = "", violation.version
+    if task.f != "read" and version_in(task.result) is not None:
+        by = f" with {wording.value(task.result)}"
+        missing -= version_in(task.result) == missing  # which it made itself
+    phrase = say(history, task).whole
+    return f"{phrase}{by}, though nothing can have made version {missing} by then"
