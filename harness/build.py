@@ -1,8 +1,12 @@
-"""The composition root: names in a plan become objects; nobody else knows every registry."""
+"""The composition root: names in a plan become objects; nobody else knows every registry.
+
+A plan is validated by building it. `_parts` builds each part once and notes every mistake;
+`load_plan`, `validate` and `test` all go through it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -10,7 +14,7 @@ from inspect import Parameter, signature
 from itertools import chain, count
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
@@ -51,13 +55,16 @@ from weaklink.harness.plan.model import (
 )
 from weaklink.harness.promise import PYTHON, Promise, promises
 from weaklink.harness.rng import stream
-from weaklink.harness.settings import Value, settings, tuned
+from weaklink.harness.settings import Value, own_name, settings, tuned
 from weaklink.harness.shell.dialect import Dialect
 from weaklink.harness.shell.operations import Operations
 
 if TYPE_CHECKING:
     from weaklink.harness.history import History
     from weaklink.harness.plan.tree import Override
+    from weaklink.nemesis.package import Package
+
+T = TypeVar("T")
 
 
 class Test(Struct, frozen=True):
@@ -68,8 +75,215 @@ class Test(Struct, frozen=True):
     setup: Setup
     generator: Any
     checkers: Mapping[str, Checker]
+    has_processes: bool
     online: Online | None = None
     logs: Mapping[NodeId, Logs] = {}  # every node, with what it must not log
+
+
+class _Parts(Struct):
+    """What was built of a plan, and its mistakes as (field, what). A part that is wrong, or may not
+    be imported, is missing. `nodes` are those that the workload is given; `checkers` are the user's
+    own."""
+
+    mistakes: list[tuple[str, str]] = []
+    nodes: tuple[NodeId, ...] = ()
+    load: Workload | None = None
+    system: System | None = None
+    faults: list[Package] = []
+    checkers: dict[str, Any] = {}
+    promises: list[Promise] = []
+
+    def attempt(self, field: str, make: Callable[[], T], options: Collection[str] = ()) -> T | None:
+        """The part that `make` builds; None, and a mistake, where it cannot be built."""
+        try:
+            return make()
+        except WeaklinkError as error:
+            self.mistakes.append(_pointed(field, str(error), options))
+            return None
+
+
+def load_plan(
+    plan: Path | Mapping[str, Any],
+    overrides: Sequence[str | Override] = (),
+    *,
+    to_run: bool = False,
+) -> Plan:
+    """The plan in a YAML file or in a mapping, with overrides such as "system.bug=x".
+
+    `name` defaults to the file's stem; `${NAME}` is taken from the environment. Nothing that the
+    file names is imported, unless it is `to_run`: then the user's own parts are validated too, and
+    the plan keeps what was built for its first run. Raises PlanError with every mistake, each with
+    its line: `plans/x.yaml:12: workload.rate: expected a number, got ..`.
+    """
+    from weaklink.harness.plan.read import draft  # which nodes, that import this file, never need
+    from weaklink.harness.plan.tree import Mistake
+
+    drafted = draft(plan, overrides)
+    if drafted.plan is not None:
+        parts = _parts(drafted.plan, to_run=to_run)
+        wrong = {mistake.field for mistake in drafted.mistakes}  # of which nothing more is said
+        alone = f"system.services.{ALONE}."  # which nobody has written
+        drafted.mistakes.extend(
+            Mistake(drafted.tree.find(field), field, what)
+            for given, what in parts.mistakes
+            for field in [given.replace(alone, "system.")]
+            if not any(field == w or field.startswith(f"{w}.") for w in wrong)
+        )
+        if to_run:
+            drafted.plan.built.append(parts)
+    return drafted.finished()
+
+
+def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
+    """All that is wrong with a plan beyond its types, as (field, what); fields are dotted. The
+    user's own parts are only looked at where the plan is about to run, since that imports them."""
+    return _parts(plan, to_run=to_run).mistakes
+
+
+def test(plan: Plan, lie: Lie | None = None) -> Test:
+    """Everything that one run of this plan needs, with a lie if one is given. Raises PlanError with
+    all that is wrong."""
+    from weaklink.nemesis.package import compose
+
+    parts = plan.built.pop() if plan.built else _parts(plan, to_run=True)  # a run uses them up
+    _refuse(plan, parts.mistakes)
+    assert parts.load is not None and parts.system is not None
+    asked = spec(plan, parts.load)
+    built = wrapped(parts.system, parts.load, lie)
+    faults = compose(parts.faults)
+    online = _online(plan, parts.load)
+    return Test(
+        driver=driver(plan, built, lie),
+        setup=Setup(
+            spec=asked,
+            system=built,
+            nemesis=lie.nemesis(faults.nemesis) if lie else faults.nemesis,
+            seed=plan.seed,
+            concurrency=plan.concurrency,
+            options=plan.options,
+            pipeline=parts.load.pipeline,
+            costs=plan.costs,
+            hosts=plan.hosts,
+            promises=parts.promises,
+            changed=partial(changed, asked),
+            moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
+        ),
+        generator=_generator(plan, parts, faults, online),
+        checkers=_checkers(plan, parts, says_what_it_holds(built)),
+        has_processes=has_processes(plan, built),
+        online=online,
+        logs=_logs(plan, built),
+    )
+
+
+def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
+    """What judges a kept run again. Raises PlanError where the plan's names are no longer known.
+
+    A system of the user's own is not imported: whether its nodes say what they hold is seen by what
+    is kept of them. Planted bugs are left out, since nothing that judges may know of them.
+    """
+    if judges := [name for name in (plan.workload.name, *plan.checkers) if is_own(name)]:
+        what = f"{judges[0]!r} is code of one's own, which only a run imports"
+        raise PlanError([f"{plan.path or plan.name}: {what}"])
+    plan = replace(plan, options={}, system=_sound(plan.system), workload=_sound(plan.workload))
+    parts = _parts(plan, to_run=False)
+    _refuse(plan, parts.mistakes)
+    has_dumps = says_what_it_holds(parts.system) if parts.system else bool(history.dumps)
+    return _checkers(plan, parts, has_dumps, to_run=False)
+
+
+def _refuse(plan: Plan, mistakes: Sequence[tuple[str, str]]) -> None:
+    if mistakes:
+        where = str(plan.path or plan.name)
+        raise PlanError([f"{where}: {field}: {what}" for field, what in mistakes])
+
+
+def _parts(plan: Plan, *, to_run: bool) -> _Parts:
+    """Build each part of a plan, and see whether they go together. The user's own parts are only
+    built where the plan is about `to_run`."""
+    parts, services = _Parts(), None
+    if plan.system.name == SERVICES:  # which come first: they say what the workload's nodes are
+        options = {**plan.system.options, **plan.workload.options}
+        services = parts.attempt("system", partial(system, spec(plan)), options)
+        if services is None:  # all else would say the same again
+            return _blaming_tune(plan, parts, to_run=to_run)
+    parts.nodes = services.nodes if services else _nodes(plan)
+    if to_run or not is_own(plan.workload.name):
+        make = partial(workload, plan, parts.nodes)
+        parts.load = parts.attempt("workload", make, plan.workload.options)
+    asked = spec(plan, parts.load)
+    if services and asked == spec(plan):
+        parts.system = services
+    elif to_run or not is_own(plan.system.name):
+        parts.system = parts.attempt("system", partial(system, asked), plan.system.options)
+    if parts.load:
+        parts.mistakes += compatibility.of_workload(plan, parts.load, parts.system)
+    _add_faults(plan, parts, getattr(services, "services", {}), to_run=to_run)
+    for place, name in enumerate(plan.checkers):
+        if to_run and is_own(name):
+            parts.checkers[name] = parts.attempt(f"checkers.{place}", partial(_own_checker, name))
+    _add_promises(plan, parts)
+    parts.mistakes += compatibility.of_driver(plan, parts.system)
+    parts.mistakes += compatibility.of_checks(plan, parts.load, parts.system)
+    return _blaming_tune(plan, parts, to_run=to_run)
+
+
+def _add_faults(
+    plan: Plan, parts: _Parts, services: Mapping[str, Sequence[NodeId]], *, to_run: bool
+) -> None:
+    """Build the plan's faults, in which the names of `services` stand for their nodes."""
+    from weaklink.nemesis.target import first_node, spelled_out
+
+    able = driver(plan, parts.system).able
+    for place, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
+        if is_own(fault.name) and not to_run:
+            continue
+        if services:
+            fault = replace(fault, options=spelled_out(fault.options, services))
+        field = f"nemesis.{place}"
+        package = parts.attempt(field, partial(_package, plan, fault, place, name), fault.options)
+        if package is None or parts.system is None:
+            continue
+        parts.faults.append(package)
+        parts.mistakes += compatibility.of_fault(field, fault, package.nemesis, parts.system)
+        if (to := fault.options.get("to")) and (node := first_node(fault.options, parts.system)):
+            parts.attempt(f"{field}.to", partial(changed, spec(plan, parts.load), node, to), to)
+        if lacks := package.nemesis.needs - able:
+            names = ", ".join(sorted(action.__name__ for action in lacks))
+            what = f"the {plan.driver} driver cannot do {fault.name} ({names})"
+            parts.mistakes.append((field, what))
+
+
+def _add_promises(plan: Plan, parts: _Parts) -> None:
+    asked = plan.workload.options.get("operations")
+    try:
+        parts.promises = promises(plan.promises, operations(asked) if asked else {})
+        parts.mistakes += compatibility.of_promises(parts.promises, parts.system)
+    except ValueError as error:
+        way, _, what = str(error).partition(": ")
+        parts.mistakes.append((f"promises.{way}", what))
+
+
+def _blaming_tune(plan: Plan, parts: _Parts, *, to_run: bool) -> _Parts:
+    """The parts with only the mistakes in `tune`, where it has some and the plan is right without
+    it. What the system says of a wrong setting would point at another line."""
+    if plan.tune and (to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))):
+        plain = replace(plan, tune={}, nemesis=())
+        with suppress(UserError):  # of the system or workload, which is among the mistakes
+            wrong = [*compatibility.of_tune(plan, settings_of(plain, parts.load))]
+            if wrong and not validate(plain, to_run=to_run):
+                return replace(parts, mistakes=wrong)
+    return parts
+
+
+def _pointed(field: str, what: str, options: Collection[str]) -> tuple[str, str]:
+    """The field of the option that a mistake names, so that its own line is said, or the flag that
+    set it; else the field itself. And what is wrong, without a field that it begins with."""
+    way, colon, rest = what.partition(": ")
+    if colon and way.partition(".")[0] in options:
+        return f"{field}.{way}", rest
+    named = [o for o in options if f"option {o!r}:" in what or f": {o}:" in what]
+    return f"{field}.{named[0]}" if named else field, what
 
 
 def _own(whose: str, where: str, *, is_given: bool = False) -> Any:
@@ -194,6 +408,11 @@ def has_processes(plan: Plan, built: System) -> bool:
     return plan.driver == "live" or foreign(built) is not None
 
 
+def has_cores(plan: Plan) -> bool:
+    """Whether a plan's nodes are cores in the simulator, and no processes."""
+    return not has_processes(plan, system_of(plan))
+
+
 def simulates_own_code(plan: Plan, built: System) -> bool:
     """Whether code of the user's own decides a simulated history in the process that runs it."""
     names = [part.name for part in (plan.workload, *plan.nemesis)]
@@ -270,18 +489,17 @@ def _variant(whose: str, name: Any, known: Mapping[str, Variant]) -> Variant:
     return known[name]
 
 
-def workload(plan: Plan) -> Workload:
-    """The plan's workload, with the variant that its option `bug` plants; raises UserError for an
-    unknown name or option."""
+def workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
+    """The plan's workload, with the variant that its option `bug` plants. `nodes` are the plan's,
+    where they are known already. Raises UserError for an unknown name or option."""
     from weaklink.workloads import BUGS, OWN, REGISTRY
 
-    name = plan.workload.name
+    name, nodes = plan.workload.name, nodes or _nodes(plan)
     if is_own(name):
-        return _own_workload(plan)
+        return _own_workload(plan, nodes)
     known = OWN.get(plan.system.name, REGISTRY)
     if name not in known:
         raise UserError(f"unknown workload {name!r}: {nearest(name, set(known))}")
-    nodes = _nodes(plan)
     options = dict(plan.workload.options)
     if plan.system.name == SERVICES and name != OPERATIONS:
         options.pop("service", None)  # which says who clients turn to, not what they do
@@ -294,22 +512,22 @@ def workload(plan: Plan) -> Workload:
         raise UserError(f"workload {name!r}: {error}") from error
     bugs = _workload_variants(name)
     whose = f"workload {name!r}"
-    if not isinstance(bug, str) or bug not in bugs:
-        return _planted(_variant(whose, bug, _fitting(bugs, built) or bugs), built)
+    is_known = isinstance(bug, str) and bug in bugs
+    variant = _variant(whose, bug, bugs if is_known else _fitting(bugs, built) or bugs)
     try:
-        return _planted(bugs[bug], built)
+        return cast(Workload, variant.make(built))
     except (TypeError, ValueError) as error:
         others = ", ".join(sorted(_fitting(bugs, built)))
         what = f"bug: {bug} is no bug of this workload: one of {others}"
         raise UserError(f"{whose}: {what}") from error
 
 
-def _own_workload(plan: Plan) -> Workload:
+def _own_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
     name, options = plan.workload.name, plan.workload.options
     whose = f"workload {name!r}"
     make = _own(whose, name)
     try:
-        built = make(nodes=_nodes(plan), rng=stream(plan.seed, "workload"), **options)
+        built = make(nodes=nodes, rng=stream(plan.seed, "workload"), **options)
     except Exception as error:
         raise _broke(whose, error) from error
     if not isinstance(built, Workload):
@@ -326,17 +544,12 @@ def _nodes(plan: Plan) -> tuple[NodeId, ...]:
     return node_names(plan.nodes, first=FIRST_NODE.get(plan.system.name, 1))
 
 
-def _planted(variant: Variant, built: Workload) -> Workload:
-    changed: Workload = variant.make(built)
-    return changed
-
-
 def _fitting(known: Mapping[str, Variant], built: Workload) -> dict[str, Variant]:
     """The variants whose change is of this workload's clients; for what is said of a mistake."""
     fitting = {}
     for name, variant in known.items():
         with suppress(TypeError, ValueError, AttributeError):
-            _planted(variant, built)
+            variant.make(built)
             fitting[name] = variant
     return fitting
 
@@ -369,7 +582,8 @@ class _Wrapped:
 
 def system_of(plan: Plan) -> System:
     """A plan's system, built with what its workload asks of it. Raises what those raise."""
-    return system(spec(plan, workload(plan)))
+    built: System | None = plan.built[0].system if plan.built else None
+    return built or system(spec(plan, workload(plan)))
 
 
 def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
@@ -384,15 +598,15 @@ def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
     return SystemSpec(name, plan.nodes, options)
 
 
-def settings_of(plan: Plan) -> dict[str, Value]:
-    """The settings of a plan's system, without its `tune` and what its workload asks for. A system
-    of the user's own is imported. A name that comes from a variable is left out: it may be part of
-    a secret."""
+def settings_of(plan: Plan, load: Workload | None = None) -> dict[str, Value]:
+    """The settings of a plan's system, without its `tune` and what its workload asks for. That is
+    `load`, where it is built already. A system of the user's own is imported. A name that comes
+    from a variable is left out: it may be part of a secret."""
     from weaklink.harness.plan.tree import values_in
     from weaklink.harness.secrecy import SHORTEST
 
     found = settings(plan.system.name, plan.system.options, partial(_defaults, plan))
-    asked = workload(plan).system_options
+    asked = (load or workload(plan)).system_options
     hidden = [
         value
         for (_, text), written in plan.variables.items()
@@ -406,7 +620,7 @@ def settings_of(plan: Plan) -> dict[str, Value]:
     return {
         name: value
         for name, value in found.items()
-        if name not in asked and not is_hidden(name.rpartition(" ")[2])
+        if name not in asked and not is_hidden(own_name(name))
     }
 
 
@@ -446,71 +660,28 @@ def _over(options: Mapping[str, Any], to: Mapping[str, Any]) -> dict[str, Any]:
 def system_name(plan: Plan) -> str:
     """What verdicts and pages call the system: a program by its own name ("node"), others as the
     plan does. Imports nothing of the user's own."""
-    if not is_own(plan.system.name):
+    if plan.system.name in (PROGRAM, SERVICES, "maelstrom"):
         with suppress(UserError):  # a program may be gone when its run is looked at
-            return system(spec(replace(plan, system=_sound(plan.system)))).name
+            return system(spec(plan)).name
     return plan.system.name
 
 
-def _aimed(plan: Plan, fault: Named) -> Named:
-    """A fault whose targets are nodes, also where the plan names services."""
-    from weaklink.nemesis.target import spelled_out
-
-    if plan.system.name != SERVICES:
-        return fault
-    services = getattr(system(spec(plan)), "services", {})
-    return replace(fault, options=spelled_out(fault.options, services))
-
-
-def package(plan: Plan, place: int, name: str) -> Any:
-    """One of the plan's fault packages, called so; raises UserError for an unknown fault or
+def _package(plan: Plan, fault: Named, place: int, name: str) -> Package:
+    """The package of the fault at this place in the plan; raises UserError for an unknown fault or
     option."""
     from weaklink.nemesis import REGISTRY, own_fault
 
-    entry = _aimed(plan, plan.nemesis[place])
-    if is_own(entry.name):
-        make = own_fault(_own(f"fault {entry.name!r}", entry.name))
-    elif entry.name in REGISTRY:
-        make = REGISTRY[entry.name]
+    if is_own(fault.name):
+        make = own_fault(_own(f"fault {fault.name!r}", fault.name))
+    elif fault.name in REGISTRY:
+        make = REGISTRY[fault.name]
     else:
-        raise UserError(f"unknown fault {entry.name!r}: {nearest(entry.name, set(REGISTRY))}")
+        raise UserError(f"unknown fault {fault.name!r}: {nearest(fault.name, set(REGISTRY))}")
     try:
         rng = stream(plan.seed, f"nemesis/{place}")
-        return make(entry.options, rng, plan.nemesis_interval, name)
+        return make(fault.options, rng, plan.nemesis_interval, name)
     except (TypeError, ValueError) as error:
-        raise UserError(f"{entry.name}: {error}") from error
-
-
-def test(plan: Plan, lie: Lie | None = None) -> Test:
-    """Everything a run of this plan needs, in which a lie is told where one is given. Raises
-    PlanError with all that is wrong."""
-    _refuse(plan, validate(plan, to_run=True))
-    load = workload(plan)
-    asked = spec(plan, load)
-    built = wrapped(system(asked), load, lie)
-    faults = _faults(plan)
-    online = _online(plan, load)
-    return Test(
-        driver=driver(plan, built, lie),
-        setup=Setup(
-            spec=asked,
-            system=built,
-            nemesis=lie.nemesis(faults.nemesis) if lie else faults.nemesis,
-            seed=plan.seed,
-            concurrency=plan.concurrency,
-            options=plan.options,
-            pipeline=load.pipeline,
-            costs=plan.costs,
-            hosts=plan.hosts,
-            promises=_promises(plan),
-            changed=partial(changed, asked),
-            moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
-        ),
-        generator=_generator(plan, load, faults, online, goes_on=has_processes(plan, built)),
-        checkers=_checkers(plan, load, says_what_it_holds(built)),
-        online=online,
-        logs=_logs(plan, built),
-    )
+        raise UserError(f"{fault.name}: {error}") from error
 
 
 def _logs(plan: Plan, built: System) -> dict[NodeId, Logs]:
@@ -526,38 +697,9 @@ def _logs(plan: Plan, built: System) -> dict[NodeId, Logs]:
     return rules
 
 
-def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
-    """What judges a kept run again. Raises PlanError where the plan's names are no longer known.
-
-    A system of the user's own is not imported: whether its nodes say what they hold is seen by what
-    is kept of them. Planted bugs are left out, since nothing that judges may know of them.
-    """
-    if judges := [name for name in (plan.workload.name, *plan.checkers) if is_own(name)]:
-        what = f"{judges[0]!r} is code of one's own, which only a run imports"
-        raise PlanError([f"{plan.path or plan.name}: {what}"])
-    plan = replace(plan, options={}, system=_sound(plan.system), workload=_sound(plan.workload))
-    _refuse(plan, validate(plan))
-    load = workload(plan)
-    if is_own(plan.system.name):
-        return _checkers(plan, load, bool(history.dumps), to_run=False)
-    return _checkers(plan, load, says_what_it_holds(system(spec(plan, load))), to_run=False)
-
-
 def _sound(part: Named) -> Named:
     """A system or workload without the bug that is planted in it."""
     return replace(part, options={k: v for k, v in part.options.items() if k != "bug"})
-
-
-def _refuse(plan: Plan, mistakes: Sequence[tuple[str, str]]) -> None:
-    if mistakes:
-        where = str(plan.path or plan.name)
-        raise PlanError([f"{where}: {field}: {what}" for field, what in mistakes])
-
-
-def _faults(plan: Plan) -> Any:
-    from weaklink.nemesis.package import compose
-
-    return compose([package(plan, *called) for called in enumerate(package_names(plan))])
 
 
 def _online(plan: Plan, load: Workload) -> Online | None:
@@ -570,23 +712,22 @@ def _online(plan: Plan, load: Workload) -> Online | None:
     return online
 
 
-def _generator(
-    plan: Plan, load: Workload, faults: Any, online: Online | None, *, goes_on: bool
-) -> Any:
+def _generator(plan: Plan, parts: _Parts, faults: Package, online: Online | None) -> Any:
     """Time-limited clients with the faults, then all is healed, a wait, the final reads. An alarm
-    ends the first and leaves out the last. Where it `goes_on`, clients ask until they are served as
-    before the faults, so that there is something to judge."""
+    ends the first and leaves out the last. Where nodes are processes, clients ask until they are
+    served as before the faults, so that there is something to judge."""
     from weaklink.checker.run.availability import PATIENCE
     from weaklink.harness import generator as gen
 
+    assert parts.load is not None and parts.system is not None
     patience = max(plan.recovery, PATIENCE) + 2 * PATIENCE  # so long only who is not served
-    ops, reads = _asked(plan, load, patience)
+    ops, reads = _asked(plan, parts.load, patience)
     final = [] if reads is None else [gen.sleep(plan.recovery), gen.clients(reads)]
 
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
 
-    if goes_on and plan.nemesis:
+    if has_processes(plan, parts.system) and plan.nemesis:
         limited = gen.time_limit(plan.time_limit, faults.generator)
         whole = gen.concat(limited, gen.until(plan.time_limit))  # also where the faults end before
         acts = gen.concat(stoppable(whole), faults.final_generator)
@@ -600,7 +741,7 @@ def _generator(
         first = middle - plan.witnesses.readers
         reading = ASKS | asking(plan.workload.options.get("operations", {}))
         threads = range(first, middle), range(middle, plan.concurrency)
-        main[0] = gen.witnessed(main[0], *threads, _nodes(plan), partial(asks, reads=reading))
+        main[0] = gen.witnessed(main[0], *threads, parts.nodes, partial(asks, reads=reading))
     return gen.phases(*main, *map(stoppable, final))
 
 
@@ -626,7 +767,7 @@ def _asked(plan: Plan, load: Workload, patience: Nanos) -> tuple[Any, Any]:
 
 
 def _checkers(
-    plan: Plan, load: Workload, has_dumps: bool, *, to_run: bool = True
+    plan: Plan, parts: _Parts, has_dumps: bool, *, to_run: bool = True
 ) -> dict[str, Checker]:
     """The workload's own (with the plan's required evidence), those of promises, and those that
     every run has."""
@@ -639,7 +780,8 @@ def _checkers(
     from weaklink.checker.run.restored import Branched
     from weaklink.checker.run.served import Clients
 
-    nodes = _nodes(plan)
+    load, nodes = parts.load, parts.nodes
+    assert load is not None
     fs = tuple(sorted(load.asks or load.needs))
     judges = load.checkers
     if any(fault.name == "restore" for fault in plan.nemesis):
@@ -650,7 +792,7 @@ def _checkers(
     }
     if has_dumps:
         checkers["convergence"] = Convergence(nodes)
-    for promise in _promises(plan):
+    for promise in parts.promises:
         checkers[promise.sentence] = Kept(promise)
         if promise.when == PYTHON:
             function = promise.question[PYTHON]
@@ -665,16 +807,10 @@ def _checkers(
     checkers.setdefault("availability", available)  # a workload may have its own
     for name in ("stats", *plan.checkers):
         if is_own(name):
-            checkers[short_name(name)] = _own_checker(name)
+            checkers[short_name(name)] = parts.checkers[name]
         else:
             checkers.setdefault(name, own(REGISTRY[name])())
     return checkers
-
-
-def _promises(plan: Plan) -> list[Promise]:
-    """The plan's promises. Raises ValueError."""
-    asked = plan.workload.options.get("operations")
-    return promises(plan.promises, operations(asked) if asked else {})
 
 
 def _own_checker(name: str) -> Checker:
@@ -687,111 +823,3 @@ def _own_checker(name: str) -> Checker:
     if not callable(getattr(built, "check", None)):
         raise UserError(f"{whose}: it has no `check(history, budget)`")
     return built
-
-
-def load_plan(
-    plan: Path | Mapping[str, Any],
-    overrides: Sequence[str | Override] = (),
-    *,
-    to_run: bool = False,
-) -> Plan:
-    """The plan in a YAML file, or given as that would have it, with overrides such as
-    "system.bug=x" or "nemesis.0.interval=2s".
-
-    `name` is the file's stem where it is not given; `${NAME}` is taken from the environment. Names
-    of systems, faults and so on are looked up, and what a system or driver is not able to do is
-    refused. Nothing that the file names is imported, unless it is `to_run`: then a system of the
-    user's own is looked at, too. Raises PlanError with every mistake, each with its line:
-    `plans/x.yaml:12: workload.rate: expected a number, got ..`.
-    """
-    from weaklink.harness.plan.read import draft  # which nodes, that import this file, never need
-    from weaklink.harness.plan.tree import Mistake
-
-    drafted = draft(plan, overrides)
-    if drafted.plan is not None:
-        wrong = {mistake.field for mistake in drafted.mistakes}  # of which nothing more is said
-        alone = f"system.services.{ALONE}."  # which nobody has written
-        drafted.mistakes.extend(
-            Mistake(drafted.tree.find(field), field, what)
-            for given, what in validate(drafted.plan, to_run=to_run)
-            for field in [given.replace(alone, "system.")]
-            if not any(field == w or field.startswith(f"{w}.") for w in wrong)
-        )
-    return drafted.finished()
-
-
-def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
-    """All that is wrong with a plan beyond its types, as (field, what); fields are dotted. A system
-    of the user's own is only looked at where the plan is about to run, since that imports it."""
-    mistakes: list[tuple[str, str]] = []
-    load = built = None
-    if plan.tune and (to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))):
-        plain = replace(plan, tune={}, nemesis=())
-        with suppress(UserError):  # of the system or workload, which is said below
-            wrong = [*compatibility.of_tune(plan, settings_of(plain))]
-            if wrong and not validate(plain, to_run=to_run):
-                return wrong
-    if plan.system.name == SERVICES and _wrong(mistakes, "system", plan):
-        return mistakes  # of which all else would say the same again
-    if to_run or not is_own(plan.workload.name):
-        load = _try(mistakes, "workload", partial(workload, plan), plan.workload.options)
-    if to_run or not is_own(plan.system.name):
-        built = _try(mistakes, "system", partial(system, spec(plan, load)), plan.system.options)
-    if load:
-        mistakes += compatibility.of_workload(plan, load, built)
-    able = driver(plan, built).able
-    for place, name in enumerate(package_names(plan)):
-        fault = _aimed(plan, plan.nemesis[place])
-        if is_own(fault.name) and not to_run:
-            continue
-        field = f"nemesis.{place}"
-        faults = _try(mistakes, field, partial(package, plan, place, name), fault.options)
-        if faults and built:
-            mistakes += compatibility.of_fault(field, fault, faults.nemesis, built)
-            if (to := fault.options.get("to")) and (node := _aim(fault, built)):
-                make = partial(changed, spec(plan, load), node, to)
-                _try(mistakes, f"{field}.to", make, to)
-        if faults and built and (lacks := faults.nemesis.needs - able):
-            names = ", ".join(sorted(action.__name__ for action in lacks))
-            mistakes.append((field, f"the {plan.driver} driver cannot do {fault.name} ({names})"))
-    for place, name in enumerate(plan.checkers):
-        if to_run and is_own(name):
-            _try(mistakes, f"checkers.{place}", partial(_own_checker, name), {})
-    mistakes += compatibility.of_promises(plan, partial(_promises, plan), built)
-    mistakes += compatibility.of_driver(plan, built)
-    mistakes += compatibility.of_checks(plan, load, built)
-    return mistakes
-
-
-def _aim(fault: Named, system: System) -> NodeId:
-    """A node that a fault may hit; "" where it aims at what is not there."""
-    from weaklink.nemesis.target import alternatives, in_service
-
-    target = alternatives(fault.options.get("targets", "one"))[0]
-    service, _ = in_service(target)
-    nodes = getattr(system, "services", {}).get(service, ()) if service else system.nodes
-    return next(iter(nodes), "")
-
-
-def _wrong(mistakes: list[tuple[str, str]], field: str, plan: Plan) -> bool:
-    """Whether the plan's system cannot be built, which is noted then."""
-    built = partial(system, spec(plan))
-    return _try(mistakes, field, built, {**plan.system.options, **plan.workload.options}) is None
-
-
-def _try(mistakes: list[tuple[str, str]], field: str, make: Any, options: Mapping[str, Any]) -> Any:
-    try:
-        return make()
-    except WeaklinkError as error:
-        mistakes.append(_pointed(field, str(error), options))
-        return None
-
-
-def _pointed(field: str, what: str, options: Mapping[str, Any]) -> tuple[str, str]:
-    """The field of the option that a mistake names, so that its own line is said, or the flag that
-    set it; else the field itself. And what is wrong, without a field that it begins with."""
-    way, colon, rest = what.partition(": ")
-    if colon and way.partition(".")[0] in options:
-        return f"{field}.{way}", rest
-    named = [o for o in options if f"option {o!r}:" in what or f": {o}:" in what]
-    return f"{field}.{named[0]}" if named else field, what

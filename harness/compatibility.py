@@ -7,7 +7,7 @@ dotted as in the plan.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 
 from weaklink.harness import cost
@@ -222,21 +222,17 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
             yield f"{field}.targets", what
 
 
-def of_promises(plan: Plan, made: Callable[[], list[Promise]], system: System | None) -> Mistakes:
-    """Mistakes in promises, and questions that nobody can answer."""
+def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
+    """Questions of promises that nobody can answer."""
     database = foreign(system) if system else None
-    try:
-        for place, promise in enumerate(made()):
-            if promise.when == PYTHON:
-                continue
-            if database:
-                field = f"promises.{place}.{promise.sentence}.{promise.when}"
-                yield from ((field, what) for what in database.unable(promise))
-            elif system:
-                yield f"promises.{place}", f"{system.name!r} cannot be asked: that takes programs"
-    except ValueError as error:
-        way, _, what = str(error).partition(": ")
-        yield f"promises.{way}", what
+    for place, promise in enumerate(promises):
+        if promise.when == PYTHON:
+            continue
+        if database:
+            field = f"promises.{place}.{promise.sentence}.{promise.when}"
+            yield from ((field, what) for what in database.unable(promise))
+        elif system:
+            yield f"promises.{place}", f"{system.name!r} cannot be asked: that takes programs"
 
 
 def of_driver(plan: Plan, system: System | None) -> Mistakes:

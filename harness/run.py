@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness import build, hash_seed
@@ -55,6 +56,8 @@ from weaklink.harness.trail import FILE as TRAIL
 
 LATE = ("failures", "wrong")  # what is kept of simulated runs is known when they are over
 
+OnStatus = Callable[[Status, Sequence[Op]], None]
+
 
 class Recorder:
     """Where the interpreter's ops go, without `secrets`: into memory, into the run's folder if
@@ -76,13 +79,34 @@ class Recorder:
             self._judge(op)
 
 
+class _Ran(Struct, frozen=True):
+    """A test that was driven to its end. `alarm` is what stopped it early, if anything did."""
+
+    plan: Plan
+    test: build.Test
+    history: History
+    ending: Ending
+    alarm: Alarm | None
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the run went on to its planned end."""
+        return not (self.alarm or self.ending.violation or self.ending.hindered)
+
+    @property
+    def is_without_dumps(self) -> bool:
+        """Whether all cores were asked what they hold, and none said it."""
+        has_some = self.ending.dumps or self.ending.unhealthy or foreign(self.test.setup.system)
+        return self.is_whole and not has_some
+
+
 def run_plan(
     plan: Plan,
     *,
     results: Path | None,
     started: datetime,
     keep: str = "all",
-    on_status: Callable[[Status, Sequence[Op]], None] | None = None,
+    on_status: OnStatus | None = None,
     known: Collection[str] = (),
     command: str = "",
     on_folder: Callable[[Path], None] = lambda folder: None,
@@ -92,30 +116,60 @@ def run_plan(
     """Run a plan once and judge it. `on_status` is called now and then with all ops so far,
     `on_folder` once the run has a folder, `on_checked` with its history and all that checkers said.
 
-    `keep="all"` writes a folder and draws; "history" draws only a run that does not come out as
-    expected; "failures" (campaigns) keeps no other, "wrong" not even those of which nobody knows.
-    "nothing" keeps no run and draws none: processes need a folder while they run. Failures that
-    are `known` by their names are not drawn, nor kept where the seed gives them again.
-    `results=None` writes nothing at all. A `lie` is told to the plan's clients, and to nobody who
-    judges. Raises WorldError where the cluster cannot be started, and
-    KeyboardInterrupt as it comes, after what was recorded is saved.
+    `keep` says which runs get a folder in `results`; with `results=None` none does.
+        "all"       every run is kept and drawn
+        "history"   every run is kept; one that comes out as expected is not drawn
+        "failures"  a run that comes out as expected is not kept
+        "wrong"     nor is one whose verdict is unknown
+        "nothing"   no run is kept, though processes have a folder while they run
+    Failures that are `known` by their names are not drawn, nor kept where the seed gives them
+    again. A `lie` is told to the plan's clients, and to nobody who judges. Raises WorldError where
+    the cluster cannot be started, and KeyboardInterrupt after what was recorded is saved.
     """
-    from weaklink.checker.run import said
-    from weaklink.checker.run.convergence import Convergence
-
     begun = time.monotonic()
     test = build.test(plan, lie)
-    has_processes = build.has_processes(plan, test.setup.system)
-    early = results is not None and (keep not in LATE or has_processes)
-    folder = open_run(results, plan, started, command) if early and results else None
-    if folder:
+    folder = None
+    if results and (keep not in LATE or test.has_processes):
+        folder = open_run(results, plan, started, command)
         on_folder(folder.path)
+
+    ran = _record(plan, test, folder, on_status)
+    checked = _check(ran)
+    on_checked(ran.history, checked)
+    outcome = _outcome(ran, checked, started, command, begun)
+
+    is_known = outcome.failure in known
+    if results and not folder and outcome.exit not in passing(keep) and not is_known:
+        try:
+            folder = _keep_late(results, plan, started, command, ran.history)
+            on_folder(folder.path)
+        except (UserError, OSError) as error:  # what is known is told all the same
+            outcome = _noted(outcome, f"nothing of this run could be kept: {error}")
+    if folder is None:
+        return outcome
+    is_dull = outcome.exit in passing(keep) or (is_known and plan.driver == "sim")
+    if keep == "nothing" or (keep in LATE and is_dull):
+        remove(folder)
+        return outcome
+
+    outcome = replace(outcome, folder=folder.path)
+    if keep == "all" or (outcome.exit != EXIT_OK and not is_known):
+        save_early(folder.path, outcome)  # drawing takes long, and may be stopped
+        traced = _keep_trail(folder.path, ran, lie, checked, outcome)
+        outcome = _noted(outcome, *traced, *_draw(folder.path, ran, checked, outcome))
+    return _saved(folder, outcome)
+
+
+def _record(
+    plan: Plan, test: build.Test, folder: RunFolder | None, on_status: OnStatus | None
+) -> _Ran:
+    """Drive the test and save its history, without secrets; also where the run breaks off."""
     secrets = Secrets(plan)
     recorder = Recorder(folder, test.online, secrets)
     tell = folder.log if folder else None
     steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
     try:
-        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status, has_processes))
+        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
     except BaseException:
         if folder:
             folder.save_history(History(recorder.ops), {})
@@ -125,111 +179,14 @@ def run_plan(
             test.online.close()
         if folder:
             secrets.hide_in(folder.written_by_others())
-    alarm = test.online.alarm if test.online else None
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
         folder.save_history(history, ending.dumps)
         if plan.workload.name == etcd.WORKLOAD:
             folder.save_etcd_report(history)
-        if has_processes and (why := was_full(folder, ending)):
+        if test.has_processes and (why := was_full(folder, ending)):
             ending = replace(ending, unhealthy=(), hindered=(why, *ending.unhealthy))
-    is_whole = not (alarm or ending.violation or ending.hindered)
-    checkers = test.checkers if is_whole else of_a_part(test.checkers)
-    has_dumps = says_what_it_holds(test.setup.system)
-    if is_whole and not (ending.dumps or ending.unhealthy or foreign(test.setup.system)):
-        has_dumps = False  # all nodes were asked
-        checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
-    checkers = said.beside(checkers, history, has_patterns=_forbids_lines(test))
-    checked = {**check_all(checkers, history), **_seen_by_driver(ending, has_processes)}
-    notes = [] if alarm is None else [said_of(alarm, checked)]
-    notes += [*ending.notes, *one_sided(history), *unread(history)]
-    if plan.system.name != SERVICES:  # of which each may serve without a majority
-        notes += unable(history, test.setup.system.nodes)
-    notes += taken_twice(checked)
-    if not hash_seed.is_fixed() and build.simulates_own_code(plan, test.setup.system):
-        notes.append(hash_seed.UNFIXED)
-    if not has_dumps and not plan.promises:
-        how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
-        what = f"no node of this system says what it holds{how}"
-        notes.append(f"convergence is not judged: {what}")
-    if sent := ending.figures.get("messages_between_nodes"):
-        notes.append(f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation")
-    if refused := ending.figures.get("connections_refused"):
-        were = "connection from others was" if refused == 1 else "connections from others were"
-        notes.append(f"{refused} {were} refused")
-    if missed := ending.figures.get("stood_still_s"):
-        why = "stopped, or the machine asleep or too busy"
-        notes.append(f"this command stood still for {missed} s ({why}): no duration includes that")
-    for name, verdict in plan.expect.items():
-        if name not in checked and verdict != VALID and is_whole:
-            why = said.NOTHING.get(name, f"no such check is made by the {plan.driver} driver")
-            checked[name] = Result(UNKNOWN, why)
-    on_checked(history, checked)
-    judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
-    code = worst_within([j.exit for j in judged.values()])
-    passes = passing(keep)
-    failure = _failure_of(plan, judged)
-    if folder is None and results is not None and code not in passes and failure not in known:
-        try:
-            folder = _keep_late(results, plan, started, command, history)
-            on_folder(folder.path)
-        except (UserError, OSError) as error:  # what is known is told all the same
-            notes.append(f"nothing of this run could be kept: {error}")
-    outcome = RunResult(
-        plan=plan.name,
-        title=plan.title,
-        seed=plan.seed,
-        driver=plan.driver,
-        started=started.isoformat(),
-        folder=folder.path if folder else None,
-        results=judged,
-        exit=code,
-        duration_s=round(time.monotonic() - begun, 3),
-        ops=len(history.calls),
-        command=command,
-        failure=failure,
-        headline=headline(judged),
-        figures=ending.figures,
-        notes=tuple(notes),
-        stopped=None if alarm is None else alarm.sentence,
-        situations=situations(history),
-        reached=said.reached(history),
-    )
-    if folder is None:
-        return outcome
-    comes_again = plan.driver == "sim" and failure in known
-    if keep == "nothing" or (keep in LATE and (code in passes or comes_again)):
-        remove(folder)
-        return replace(outcome, folder=None)
-    if keep == "all" or (code != EXIT_OK and failure not in known):
-        save_early(folder.path, outcome)  # drawing takes long, and may be stopped
-        if not has_processes and not secrets:  # messages may hold them
-            notes += _keep_trail(folder.path, plan, lie, history, checked, outcome, ending)
-        notes += _draw(folder.path, plan, history, checked, outcome)
-        outcome = replace(outcome, notes=tuple(notes))
-    if code == EXIT_OK:
-        folder.drop_data()
-    folder.save_results(outcome)
-    if not folder.unkept:
-        return outcome
-    why, names = next(iter(folder.unkept.values())), ", ".join(folder.unkept)
-    return replace(outcome, notes=(*notes, f"{why}: the run's folder lacks all or part of {names}"))
-
-
-def was_full(folder: RunFolder, ending: Ending) -> str:
-    """That a live run had no room for what it wrote, and so perhaps its nodes had none; "" where it
-    had, or only what comes after it had none."""
-    if HISTORY not in folder.unkept and not (folder.unkept and ending.unhealthy):
-        return ""
-    return f"nothing could be written while the run went on: {next(iter(folder.unkept.values()))}"
-
-
-def _failure_of(plan: Plan, results: Mapping[str, Judged]) -> str:
-    """What a run's failure is called: its system, what is planted in it, and what went wrong; empty
-    where nothing did."""
-    wrong, bugs = wrongs(results), ", ".join(build.planted_in(plan))
-    who = f"{build.system_name(plan)} with {bugs}" if bugs else build.system_name(plan)
-    return f"{who}: {wrong[0]}" if wrong else ""
+    return _Ran(plan, test, history, ending, test.online.alarm if test.online else None)
 
 
 def _drive(
@@ -237,17 +194,16 @@ def _drive(
     steps: Interpreter,
     folder: RunFolder | None,
     ops: Sequence[Op],
-    on_status: Callable[[Status, Sequence[Op]], None] | None,
-    has_processes: bool,
+    on_status: OnStatus | None,
 ) -> Ending:
     """Run the test, and end its history with what nodes wrote to their files. These need a folder,
     also where the run keeps none."""
     dead_end = DeadEnd() if foreign(test.setup.system) else None
     path = folder.path if folder else None
     with ExitStack() as stack:
-        if path is None and (has_processes or _forbids_lines(test)):
+        if path is None and (test.has_processes or _forbids_lines(test)):
             path = Path(stack.enter_context(TemporaryDirectory(prefix="weaklink-")))
-        listener = Listener(steps, path, test.logs) if path and has_processes else None
+        listener = Listener(steps, path, test.logs) if path and test.has_processes else None
 
         def status(now: Status) -> None:
             if listener:
@@ -271,21 +227,30 @@ def _forbids_lines(test: build.Test) -> bool:
     return any(rule.never for rule in test.logs.values())
 
 
-def _keep_late(
-    results: Path, plan: Plan, started: datetime, command: str, history: History
-) -> RunFolder:
-    """The folder of a campaign's run that failed, written after the event."""
-    folder = open_run(results, plan, started, command)
-    for op in history.ops:
-        folder.record(op)
-    folder.save_history(history, history.dumps)
-    return folder
+def was_full(folder: RunFolder, ending: Ending) -> str:
+    """That a live run had no room for what it wrote, and so perhaps its nodes had none; "" where it
+    had, or only what comes after it had none."""
+    if HISTORY not in folder.unkept and not (folder.unkept and ending.unhealthy):
+        return ""
+    return f"nothing could be written while the run went on: {next(iter(folder.unkept.values()))}"
 
 
-def passing(keep: str) -> tuple[int, ...]:
-    """The exit codes of runs that come out as they may, by what is kept (see run_plan): that nobody
-    knows of a drawn plan is to be expected."""
-    return (EXIT_OK, EXIT_UNKNOWN) if keep == "wrong" else (EXIT_OK,)
+def _check(ran: _Ran) -> dict[str, Result]:
+    """The result of every check that fits the run. One that the plan expects to fail, and that was
+    not made, is unknown."""
+    from weaklink.checker.run import said
+    from weaklink.checker.run.convergence import Convergence
+
+    checkers = ran.test.checkers if ran.is_whole else of_a_part(ran.test.checkers)
+    if ran.is_without_dumps:
+        checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
+    checkers = said.beside(checkers, ran.history, has_patterns=_forbids_lines(ran.test))
+    checked = check_all(checkers, ran.history) | _seen_by_driver(ran.ending, ran.test.has_processes)
+    for name, verdict in ran.plan.expect.items():
+        if name not in checked and verdict != VALID and ran.is_whole:
+            why = said.NOTHING.get(name, f"no such check is made by the {ran.plan.driver} driver")
+            checked[name] = Result(UNKNOWN, why)
+    return checked
 
 
 def of_a_part(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
@@ -295,15 +260,6 @@ def of_a_part(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
 
     fitting = {name: checker for name, checker in checkers.items() if name not in OF_THE_END}
     return fitting | {"faults": Faults()}
-
-
-def said_of(alarm: Alarm, results: Mapping[str, Result]) -> str:
-    """A note on why a run was stopped; also where its checks do not confirm that it had to be,
-    which is a bug of ours."""
-    note = f"stopped by stop_on: {alarm.sentence}"
-    if any(result.verdict == INVALID for result in results.values()):
-        return note
-    return f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
 
 
 def check_all(
@@ -345,20 +301,111 @@ def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
     return {"nodes": Result(VALID)}
 
 
+def _outcome(
+    ran: _Ran, checked: Mapping[str, Result], started: datetime, command: str, begun: float
+) -> RunResult:
+    """What came of a run, as yet without a folder. It has lasted since `begun` (s, monotonic)."""
+    from weaklink.checker.run import said
+
+    plan, history = ran.plan, ran.history
+    judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
+    return RunResult(
+        plan=plan.name,
+        title=plan.title,
+        seed=plan.seed,
+        driver=plan.driver,
+        started=started.isoformat(),
+        folder=None,
+        results=judged,
+        exit=worst_within([one.exit for one in judged.values()]),
+        duration_s=round(time.monotonic() - begun, 3),
+        ops=len(history.calls),
+        command=command,
+        failure=_failure_of(plan, judged),
+        headline=headline(judged),
+        figures=ran.ending.figures,
+        notes=tuple(_notes(ran, checked)),
+        stopped=ran.alarm.sentence if ran.alarm else None,
+        situations=situations(history),
+        reached=said.reached(history),
+    )
+
+
+def _failure_of(plan: Plan, results: Mapping[str, Judged]) -> str:
+    """What a run's failure is called: its system, what is planted in it, and what went wrong; empty
+    where nothing did."""
+    if not (wrong := wrongs(results)):
+        return ""
+    name, bugs = build.system_name(plan), ", ".join(build.planted_in(plan))
+    return f"{name} with {bugs}: {wrong[0]}" if bugs else f"{name}: {wrong[0]}"
+
+
+def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[str]:
+    """What a reader of the run should know beside its verdicts."""
+    plan, history, figures = ran.plan, ran.history, ran.ending.figures
+    system = ran.test.setup.system
+    if ran.alarm:
+        yield _why_stopped(ran.alarm, checked)
+    yield from (*ran.ending.notes, *one_sided(history), *unread(history))
+    if plan.system.name != SERVICES:  # of which each may serve without a majority
+        yield from unable(history, system.nodes)
+    yield from taken_twice(checked)
+    if not hash_seed.is_fixed() and build.simulates_own_code(plan, system):
+        yield hash_seed.UNFIXED
+    if (ran.is_without_dumps or not says_what_it_holds(system)) and not plan.promises:
+        how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
+        yield f"convergence is not judged: no node of this system says what it holds{how}"
+    if sent := figures.get("messages_between_nodes"):
+        yield f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation"
+    if refused := figures.get("connections_refused"):
+        were = "connection from others was" if refused == 1 else "connections from others were"
+        yield f"{refused} {were} refused"
+    if missed := figures.get("stood_still_s"):
+        why = "stopped, or the machine asleep or too busy"
+        yield f"this command stood still for {missed} s ({why}): no duration includes that"
+
+
+def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> str:
+    """A note on why a run was stopped; also where its checks do not confirm that it had to be,
+    which is a bug of ours."""
+    note = f"stopped by stop_on: {alarm.sentence}"
+    if any(result.verdict == INVALID for result in results.values()):
+        return note
+    return f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
+
+
+def _noted(outcome: RunResult, *notes: str) -> RunResult:
+    return replace(outcome, notes=(*outcome.notes, *notes))
+
+
+def passing(keep: str) -> tuple[int, ...]:
+    """The exit codes of runs that come out as they may, by what is kept (see run_plan): that nobody
+    knows of a drawn plan is to be expected."""
+    return (EXIT_OK, EXIT_UNKNOWN) if keep == "wrong" else (EXIT_OK,)
+
+
+def _keep_late(
+    results: Path, plan: Plan, started: datetime, command: str, history: History
+) -> RunFolder:
+    """The folder of a campaign's run that failed, written after the event."""
+    folder = open_run(results, plan, started, command)
+    for op in history.ops:
+        folder.record(op)
+    folder.save_history(history, history.dumps)
+    return folder
+
+
 def _keep_trail(
-    folder: Path,
-    plan: Plan,
-    lie: Lie | None,
-    history: History,
-    results: Mapping[str, Result],
-    outcome: RunResult,
-    ending: Ending,
+    folder: Path, ran: _Ran, lie: Lie | None, results: Mapping[str, Result], outcome: RunResult
 ) -> list[str]:
     """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
     a note, never a verdict."""
     from weaklink.harness.report.lanes import index_calls, seen_in
     from weaklink.harness.sim.tracer import retrace
 
+    plan, history, ending = ran.plan, ran.history, ran.ending
+    if ran.test.has_processes or Secrets(plan):  # messages may hold secrets
+        return []
     anomalies = next((results[name].anomalies for name in decisive(outcome.results)), ())
     order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
     calls = index_calls(history, set(order))
@@ -383,17 +430,15 @@ def _keep_trail(
     return []
 
 
-def _draw(
-    folder: Path, plan: Plan, history: History, results: Mapping[str, Result], outcome: RunResult
-) -> list[str]:
+def _draw(folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult) -> list[str]:
     """Pictures and report; a failure to draw is a note, never a verdict."""
     try:
         from weaklink.harness import report
 
         return report.draw(
             folder,
-            plan,
-            history,
+            ran.plan,
+            ran.history,
             results,
             judged=outcome.results,
             seed=outcome.seed,
@@ -404,3 +449,14 @@ def _draw(
         )
     except Exception as error:
         return [f"the report could not be drawn: {type(error).__name__}: {error}"]
+
+
+def _saved(folder: RunFolder, outcome: RunResult) -> RunResult:
+    """Write the run's results; the outcome, with a note where its folder is not whole."""
+    if outcome.exit == EXIT_OK:
+        folder.drop_data()
+    folder.save_results(outcome)
+    if not folder.unkept:
+        return outcome
+    why, names = next(iter(folder.unkept.values())), ", ".join(folder.unkept)
+    return _noted(outcome, f"{why}: the run's folder lacks all or part of {names}")

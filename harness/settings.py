@@ -73,6 +73,11 @@ def tuned(name: str, options: Options, defaults: Defaults, tune: Options) -> Opt
     return _changed(name, options, defaults, lambda setting, value: tune.get(setting, value))
 
 
+def own_name(name: str) -> str:
+    """A setting's name without that of its service: "--batch" of "api --batch"."""
+    return name.rpartition(" ")[2]
+
+
 def is_threshold(name: str) -> bool:
     """Whether a setting says how seldom some housekeeping is done, so that any value is right.
 
@@ -178,8 +183,8 @@ def _changed(
 
 
 def _words(name: str) -> str:
-    """The words of a setting's own name, without that of its service."""
-    own = re.sub("(?<=[a-z])(?=[A-Z])", " ", name.rpartition(" ")[2])
+    """The words of a setting's own name."""
+    own = re.sub("(?<=[a-z])(?=[A-Z])", " ", own_name(name))
     return " ".join(re.findall("[a-z]+", own.lower()))
 
 

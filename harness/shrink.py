@@ -371,7 +371,7 @@ def _joined(run: Failed, misses: int, rng: Random) -> Plan | None:
     timed = [it for it in faults if it.name in JOINABLE and "at" in it.options]
     kinds = Counter(fault.name for fault in timed)
     several = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
-    if not several or not _has_cores(run.plan):
+    if not several or not build.has_cores(run.plan):
         return None
     one = several[-1 - misses % len(several)]
     others = [it for it in several if it.name == one.name and it is not one]
@@ -392,11 +392,7 @@ def _steadier(run: Failed, misses: int, rng: Random) -> Plan | None:
 
 def _steady(plan: Plan) -> Plan:
     """A plan of simulated cores in which a change at one time leaves later chance as it is."""
-    return replace(plan, options={**STEADY, **plan.options}) if _has_cores(plan) else plan
-
-
-def _has_cores(plan: Plan) -> bool:
-    return not build.has_processes(plan, build.system_of(plan))
+    return replace(plan, options={**STEADY, **plan.options}) if build.has_cores(plan) else plan
 
 
 def _slower(run: Failed, misses: int, rng: Random) -> Plan | None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLES, THAT_NODE, View
 from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.system import System
 from weaklink.harness.error import nearest
 
 ALSO = {"primary": "leader", "master": "leader", "replica": "follower", "backup": "follower"}
@@ -156,6 +157,13 @@ def alternatives(targets: Any) -> list[Any]:
         return [targets]
     is_word = [isinstance(one, list) and len(one) == 1 and not is_node(one[0]) for one in targets]
     return [one[0] if alone else one for one, alone in zip(targets, is_word, strict=True)]
+
+
+def first_node(options: Mapping[str, Any], system: System) -> NodeId:
+    """The first node of the service that a fault aims at; "" where there is no such service."""
+    service, _ = in_service(alternatives(options.get("targets"))[0])
+    nodes = getattr(system, "services", {}).get(service, ()) if service else system.nodes
+    return next(iter(nodes), "")
 
 
 def _is_group(targets: list[Any]) -> bool:

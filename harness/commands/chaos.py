@@ -28,7 +28,7 @@ from weaklink.harness.contracts.checker import UNKNOWN, Result
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.dead_end import NEVER_WORKED
 from weaklink.harness.error import UserError, WeaklinkError
-from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, promising
+from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, drawn_values, promising
 from weaklink.harness.explore.faults import unpromised
 from weaklink.harness.outcome import (
     EXIT_BROKEN,
@@ -193,7 +193,7 @@ class _Campaign:
                     assert came is not None and not isinstance(came, Smaller)
                     judged = None if isinstance(came, RunResult) else self._judged(piece)
                     outcome = judged or outcome_of(came, piece.plan, piece.command)
-                    values = _drawn_values(piece.plan, plans) if self._flags.explored else {}
+                    values = drawn_values(piece.plan, plans) if self._flags.explored else {}
                     self._ran(piece, _unless_refused(piece.plan, values, outcome), values)
                 else:
                     self._shrinking[piece.failure] = time.monotonic() - piece.begun
@@ -352,15 +352,6 @@ class _Campaign:
             return ""
         self._tally.folders.append(f"{folder.parent.name}/{folder.name}")
         return self._tally.folders[-1]
-
-
-def _drawn_values(plan: Plan, plans: Sequence[Plan]) -> Drawn:
-    """The settings and the number of nodes in which a drawn plan differs from the one among `plans`
-    that it was drawn from."""
-    bases = [one for one in plans if plan.name == f"explore-{one.name}"]
-    values = {"nodes": plan.nodes, **plan.tune}
-    given = [{"nodes": one.nodes, **one.tune} for one in bases] or [values]
-    return {name: it for name, it in values.items() if all(one.get(name) != it for one in given)}
 
 
 def _shared(runs: Sequence[Drawn]) -> str:

@@ -58,9 +58,9 @@ def run(
     if report is not None:
         junit.write(report, [])  # what cannot be written is said now, not when all is over
     work = [
-        replace(plan, seed=seed)
+        replace(plan, seed=plan.seed + n) if n else plan
         for plan in plans
-        for seed in range(plan.seed, plan.seed + plan.test_count)
+        for n in range(plan.test_count)
     ]
     work = list(hands.share(work))
     if not work:

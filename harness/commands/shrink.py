@@ -109,7 +109,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     took = stored.results.get("duration_s", 0.0)
     if plan.driver == "live":  # some time is for the runs of the smallest plan
         seconds -= min(seconds / 2, AGAIN * took)
-    has_schedule = plan.driver == "sim" and build.has_processes(plan, build.system_of(plan))
+    has_schedule = plan.driver == "sim" and not build.has_cores(plan)
     first = _first(looked, stored, wrong)
     tries = _Tries(wrong, first, longest=max(LONGEST, TIMES * took))
     path, flags = folder / SHRUNK, load.Flags(results=results)
@@ -285,7 +285,7 @@ class _Tries:
         """Whether simulated cores show the failure before their recovery begins."""
         best = self.best
         is_early = best.until is not None and best.until <= best.plan.time_limit
-        return is_early and not build.has_processes(best.plan, build.system_of(best.plan))
+        return is_early and build.has_cores(best.plan)
 
     def _hastily(self, plan: Plan) -> Failed | None:
         """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant

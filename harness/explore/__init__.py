@@ -21,6 +21,7 @@ from weaklink.harness.explore import edges
 from weaklink.harness.explore.changes import changed, if_valid
 from weaklink.harness.explore.faults import Faults, is_bound
 from weaklink.harness.plan.model import NOTHING, Named, Plan
+from weaklink.harness.settings import Value
 
 # A run STAYS what its plan was made for, or is CROSSED with the cluster and faults of another, or
 # has one node ISOLATED while all else is well, or has faults of all kinds MIXED.
@@ -53,7 +54,7 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     base, stays = plans[place], (turn + place) % ROUNDS == 0
     plan = replace(
         base,
-        name=f"explore-{base.name}",
+        name=_name(base),
         title=f"Drawn from {base.name}",
         description="",
         nemesis=(),
@@ -65,7 +66,7 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     is_live = plan.driver == "live"
     if is_live:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
-    has_cores = not build.has_processes(plan, build.system_of(plan))
+    has_cores = build.has_cores(plan)
     way = STAYS if stays else rng.choice(WAYS)
     own: Sequence[Named] = base.nemesis
     if way == CROSSED and has_cores and not is_own(plan.system.name):
@@ -84,6 +85,19 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     return _with_more(plan, way, Faults(plan, plans if has_cores else [base], rng), rng)
 
 
+def drawn_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Value]:
+    """The settings and the number of nodes that were drawn for a plan from these `plans`."""
+    values = {"nodes": plan.nodes, **plan.tune}
+    bases = [one for one in plans if plan.name == _name(one)] or [plan]
+    given = [{"nodes": one.nodes, **one.tune} for one in bases]
+    return {name: it for name, it in values.items() if all(one.get(name) != it for one in given)}
+
+
+def _name(base: Plan) -> str:
+    """What a plan drawn from `base` is called. Nothing else in its file says where it came from."""
+    return f"explore-{base.name}"
+
+
 def _with_more(plan: Plan, way: str, faults: Faults, rng: Random) -> Plan:
     """The plan with the faults that are drawn for it."""
     if way == ISOLATED:
@@ -94,7 +108,7 @@ def _with_more(plan: Plan, way: str, faults: Faults, rng: Random) -> Plan:
     for _ in range(TRIES):
         if len(plan.nemesis) < number:
             plan = _with_fault(plan, faults.any())
-    if not build.has_processes(plan, build.system_of(plan)):
+    if build.has_cores(plan):
         for share, beside in ((0.25, faults.copies), (0.4 * (way != STAYS), faults.slowness)):
             plan = _with_fault(plan, beside()) if rng.random() < share else plan
     return plan

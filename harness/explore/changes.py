@@ -16,6 +16,7 @@ from weaklink.harness.contracts.system import is_own
 from weaklink.harness.explore import edges
 from weaklink.harness.explore.edges import between
 from weaklink.harness.plan.model import SERVICES, Named, Plan, Witnesses, exact
+from weaklink.harness.settings import own_name
 
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
 TRIES = 20  # for times that go together
@@ -41,7 +42,7 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     if foreign(system) is None and takes_any_nodes(plan):
         return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
     settings = build.settings_of(plan)
-    sizes = {name: size for name, size in settings.items() if name.rpartition(" ")[2] == "nodes"}
+    sizes = {name: size for name, size in settings.items() if own_name(name) == "nodes"}
     if is_own(plan.system.name) or edges.count_nodes(settings, max([plan.nodes, *sizes.values()])):
         return plan
     if plan.system.name != SERVICES:
@@ -183,7 +184,7 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
 
 def changed(plan: Plan, plans: Sequence[Plan], rng: Random, *, watches: bool) -> Plan:
     """The plan with some of the CHANGES. One that `watches` gets all that let clients see more."""
-    has_cores = not build.has_processes(plan, build.system_of(plan))
+    has_cores = build.has_cores(plan)
     for share, change, needs_cores in CHANGES:
         is_needed = watches and change in (_witnesses, _crowd, _burst)
         if (has_cores or not needs_cores) and (is_needed or rng.random() < share):

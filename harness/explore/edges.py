@@ -19,7 +19,15 @@ from weaklink.harness.clock import MS, SECOND, Nanos
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.error import UserError
 from weaklink.harness.plan.model import Plan
-from weaklink.harness.settings import SCRIPTS, Value, is_in_ms, is_threshold, time_of, times_in
+from weaklink.harness.settings import (
+    SCRIPTS,
+    Value,
+    is_in_ms,
+    is_threshold,
+    own_name,
+    time_of,
+    times_in,
+)
 from weaklink.harness.store import contents
 
 Settings = Mapping[str, Value]
@@ -110,7 +118,7 @@ def _times(settings: Settings) -> dict[str, Nanos]:
         name: time
         for name, value in settings.items()
         if (time := time_of(name, value))
-        if not is_threshold(name) and name.rpartition(" ")[2] not in OURS
+        if not is_threshold(name) and own_name(name) not in OURS
     }
 
 
@@ -130,7 +138,7 @@ def count_nodes(settings: Settings, nodes: Value) -> bool:
     return any(
         isinstance(value, int) and 1 <= value <= int(nodes) and not time_of(name, value)
         for name, value in settings.items()
-        if name.rpartition(" ")[2] != "nodes"
+        if own_name(name) != "nodes"
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Mapping
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -95,7 +96,7 @@ class Logs(Struct, frozen=True, omit_defaults=True, rename={"but": "except"}):
         return Logs(tuple(never), tuple(but), self.known and other.known, services)
 
 
-class Plan(Struct, frozen=True):
+class Plan(Struct, frozen=True, dict=True):
     """A plan as it is run. Times are ns. The keys of the YAML file are these names."""
 
     name: str
@@ -129,6 +130,12 @@ class Plan(Struct, frozen=True):
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}  # what is saved as written: Tree.variables
     debug: tuple[str, Nanos] | None = None  # a node, and when somebody is to look at it
+
+    @cached_property
+    def built(self) -> list[Any]:
+        """The parts that harness.build made to validate this very plan, until its run takes them.
+        It is no field, so a plan that is changed, or sent to another process, has none."""
+        return []
 
 
 def package_names(plan: Plan) -> tuple[str, ...]:

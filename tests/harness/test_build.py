@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import pickle
+import sys
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -9,16 +12,20 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.perfect import play
-from weaklink.harness import build
+from weaklink.harness import build, compatibility
 from weaklink.harness.clock import MS, SECOND
+from weaklink.harness.commands.load import Flags
+from weaklink.harness.commands.run import run
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Mend
 from weaklink.harness.contracts.system import plain
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.cost import Costs
+from weaklink.harness.error import PlanError
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.rng import stream
 from weaklink.harness.sim.driver import SimDriver
+from weaklink.nemesis import REGISTRY as FAULTS
 from weaklink.systems.toy import Toy
 
 
@@ -257,3 +264,74 @@ class Open(Toy):
     monkeypatch.syspath_prepend(str(tmp_path))
     built: Any = build.system(SystemSpec("open_toy:Open", 2, {"colour": "red"}))
     assert built.options == {"colour": "red"}
+
+
+COUNTED = """
+from weaklink import for_plans
+from weaklink.checker.run.faults import Faults
+from weaklink.systems.toy import Toy
+from weaklink.workloads import REGISTRY
+
+BUILT = []
+
+@for_plans
+def system(nodes):
+    BUILT.append("system")
+    return Toy(nodes)
+
+@for_plans
+def workload(nodes, rng):
+    BUILT.append("workload")
+    return REGISTRY["register"](nodes=nodes, rng=rng)
+
+@for_plans
+def checker():
+    BUILT.append("checker")
+    return Faults()
+"""
+PARTS = ["workload", "system", "fault", "validated", "checker"]
+
+
+@pytest.fixture
+def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """What has been built of the plan counted.yaml, which is in the present folder."""
+    (tmp_path / "counted.py").write_text(COUNTED)
+    (tmp_path / "counted.yaml").write_text(
+        "{system: 'counted:system', workload: 'counted:workload', checkers: ['counted:checker'],"
+        " nemesis: {fault: pause, at: 1s, for: 1s}, nodes: 1, time_limit: 3s, rate: 50,"
+        " require: {during_faults: 0}}"
+    )
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.delitem(sys.modules, "counted", raising=False)
+    log: list[str] = import_module("counted").BUILT
+
+    def noting(what: str, make: Any) -> Any:
+        return lambda *given: (log.append(what), make(*given))[1]
+
+    monkeypatch.setitem(FAULTS, "pause", noting("fault", FAULTS["pause"]))
+    monkeypatch.setattr(compatibility, "of_fault", noting("validated", compatibility.of_fault))
+    return log
+
+
+def test_run_validates_its_plan_once_and_builds_each_part_once(built: list[str]) -> None:
+    assert run(["counted.yaml"], Flags(), json=True, report=None) == 0
+    assert built == PARTS
+
+
+def test_plan_that_is_not_to_run_builds_nothing_of_the_users_own(built: list[str]) -> None:
+    build.load_plan(Path("counted.yaml"))
+    assert built == ["fault"]
+
+
+def test_no_two_runs_share_parts(built: list[str]) -> None:
+    loaded = build.load_plan(Path("counted.yaml"), to_run=True)
+    for again in (replace(loaded, seed=1), pickle.loads(pickle.dumps(loaded)), loaded, loaded):
+        build.test(again)
+    assert built == 4 * PARTS
+
+
+def test_plan_that_was_changed_after_loading_is_validated_again(built: list[str]) -> None:
+    loaded = build.load_plan(Path("counted.yaml"), to_run=True)
+    with pytest.raises(PlanError, match="hosts: the simulator has no hosts"):
+        build.test(replace(loaded, hosts="namespaces"))
