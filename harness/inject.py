@@ -1,17 +1,18 @@
 """Injection: a nemesis op becomes actions, their outcomes, and the op's completion. Pure.
 
-Both drivers use it, so that an action that makes no sense is refused by one rule, and roles and
-members are kept by one rule.
+Both drivers use it. So there is one rule for which actions make sense (`refusal`), one for what a
+cluster does for each (`carry_out`), and one for who has which role.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
 from msgspec import UNSET
 
+from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CLOCK,
@@ -22,9 +23,11 @@ from weaklink.harness.contracts.nemesis import (
     Administer,
     BumpClock,
     Change,
+    ClockFault,
     Corrupt,
     Crash,
     Cut,
+    DiskFault,
     FillDisk,
     Finish,
     Kill,
@@ -32,6 +35,7 @@ from weaklink.harness.contracts.nemesis import (
     Mend,
     MendDisk,
     Nemesis,
+    OfPrograms,
     Outcome,
     Pause,
     ResetClock,
@@ -50,6 +54,8 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.moment import ADDED, REMOVED, Awaited
 from weaklink.harness.op import NO_TERM, OK, Op, seen
+
+T_co = TypeVar("T_co", covariant=True)
 
 BEGUN: dict[type, str] = {
     BumpClock: CLOCK, StrobeClock: CLOCK, SlowDisk: SLOW, FillDisk: FULL, Corrupt: DAMAGED
@@ -204,6 +210,52 @@ def _refusal_of_links(action: Cut | Shape, everyone: set[NodeId], tags: Collecti
         return "no link is named"
     strangers = {end for link in action.links for end in link} - everyone - {CLIENTS}
     return f"there is no node {min(strangers)}" if strangers else ""
+
+
+class Breakable(Protocol[T_co]):
+    """A driver's cluster, as actions see it. Each method gives an Outcome, at once or awaited."""
+
+    def start(self, node: NodeId, /, *, serves: bool) -> T_co: ...
+    def kill(self, node: NodeId, /) -> T_co: ...
+    def terminate(self, node: NodeId, grace: Nanos, /) -> T_co: ...
+    def crash(self, node: NodeId, /, *, torn: bool) -> T_co: ...
+    def pause(self, node: NodeId, /) -> T_co: ...
+    def resume(self, node: NodeId, /) -> T_co: ...
+    def wipe(self, node: NodeId, /) -> T_co: ...
+    def disturb(self, action: Cut | Shape, /) -> T_co: ...
+    def mend(self, tag: str, /) -> T_co: ...
+    def set_clock(self, action: ClockFault, /) -> T_co: ...
+    def touch_disk(self, action: DiskFault, /) -> T_co: ...
+    def operate(self, action: OfPrograms, /) -> T_co: ...
+
+
+def carry_out(action: Action, cluster: Breakable[T_co]) -> T_co:
+    """Have a cluster do an action that makes sense now. An Administer is for a client to do."""
+    match action:
+        case Start(node, serves):
+            return cluster.start(node, serves=serves)
+        case Kill(node):
+            return cluster.kill(node)
+        case Terminate(node, grace):
+            return cluster.terminate(node, grace)
+        case Crash(node, torn):
+            return cluster.crash(node, torn=torn)
+        case Pause(node):
+            return cluster.pause(node)
+        case Resume(node):
+            return cluster.resume(node)
+        case Wipe(node):
+            return cluster.wipe(node)
+        case Cut() | Shape():
+            return cluster.disturb(action)
+        case Mend(tag):
+            return cluster.mend(tag)
+    if isinstance(action, ClockFault):
+        return cluster.set_clock(action)
+    if isinstance(action, DiskFault):
+        return cluster.touch_disk(action)
+    assert isinstance(action, OfPrograms), f"no cluster can do {action!r}"
+    return cluster.operate(action)
 
 
 def administered(op: Op) -> Outcome:

@@ -211,12 +211,13 @@ class Corrupt(Struct, frozen=True, tag=True):
 
 ClockFault = BumpClock | StrobeClock | ResetClock
 DiskFault = SlowDisk | FillDisk | MendDisk | Corrupt  # of a disk alone; a Crash ends the node, too
+OfPrograms = Change | Save | Load | Run | Finish  # which nobody can do to our own systems
 Action = (
-    Start | Kill | Terminate | Change | Save | Load | Run | Finish | Pause | Resume | Cut | Shape
-    | Mend | Wipe | Administer | ClockFault | Crash | DiskFault
+    Start | Kill | Terminate | Crash | Pause | Resume | Wipe | Cut | Shape | Mend | Administer
+    | ClockFault | DiskFault | OfPrograms
 )  # fmt: skip
 ACTIONS: frozenset[type] = frozenset(get_args(Action))
-OF_PROGRAMS = frozenset({Change, Save, Load, Run, Finish})  # which nobody can do to our own systems
+OF_PROGRAMS: frozenset[type] = frozenset(get_args(OfPrograms))
 
 # What may be wrong with a node itself, until it is undone (View.ills).
 CLOCK, SLOW, FULL, DAMAGED = "clock", "slow", "full", "damaged"

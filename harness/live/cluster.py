@@ -26,7 +26,7 @@ from weaklink.harness.contracts.nemesis import (
     Cut,
     DiskFault,
     FillDisk,
-    Mend,
+    OfPrograms,
     Outcome,
     Role,
     Shape,
@@ -143,7 +143,7 @@ class Cluster:
             services=getattr(system, "services", {}),
         )
 
-    async def start(self, node: NodeId, *, serves: bool = False) -> dict[str, Any]:
+    async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
         """Start a node again from its folder; returns when its core has started, which then serves
         as far as anyone can say. Raises WorldError."""
         member = self._members[node]
@@ -155,9 +155,9 @@ class Cluster:
             if member.running is not None:
                 await self._let_go(member)
             raise
-        return {}
+        return Outcome(True)
 
-    async def terminate(self, node: NodeId, grace: Nanos) -> dict[str, Any]:
+    async def terminate(self, node: NodeId, grace: Nanos) -> Outcome:
         """Ask a node to end, and SIGKILL all its processes that are there still when the first has
         ended, or after `grace`; the proof is how that one ended."""
         member = self._members[node]
@@ -175,7 +175,7 @@ class Cluster:
         """The signal that asks a node to end."""
         return signal.SIGTERM
 
-    async def kill(self, node: NodeId) -> dict[str, Any]:
+    async def kill(self, node: NodeId) -> Outcome:
         """SIGKILL to all its processes; the proof is the signal that the first of them died of."""
         member = self._members[node]
         running = member.running
@@ -186,36 +186,33 @@ class Cluster:
         code = await self._let_go(member)
         await self.fabric.detach(node)
         proof = {"signal": -code} if code < 0 else {"exit": code}
-        return {**proof, point: 1} if point else proof
+        return Outcome(True, "", {**proof, point: 1} if point else proof)
 
-    async def wipe(self, node: NodeId) -> dict[str, Any]:
+    async def wipe(self, node: NodeId) -> Outcome:
         """Remove what a node that is down has persisted; the proof is how many records."""
         member = self._members[node]
         assert member.running is None
-        return {"records": await member.host.call(log.remove, member.wal)}
+        return Outcome(True, "", {"records": await member.host.call(log.remove, member.wal)})
 
-    async def crash(self, node: NodeId, *, torn: bool) -> dict[str, Any]:
+    async def crash(self, node: NodeId, *, torn: bool) -> Outcome:
         """SIGKILL, and what was not synced is lost or torn; the proof says how much."""
-        proof = await self.kill(node)
-        member = self._members[node]
-        call, wal = member.host.call, Path(member.wal)
-        return {**proof, **await node_faults.lose(call, wal, self._rng, torn=torn)}
+        killed, member = await self.kill(node), self._members[node]
+        lost = await node_faults.lose(member.host.call, Path(member.wal), self._rng, torn=torn)
+        return Outcome(True, "", killed.proof | lost)
 
-    async def afflict(self, action: ClockFault | DiskFault) -> Outcome:
-        """Do this to a node's clock or disk. Raises WorldError."""
+    async def set_clock(self, action: ClockFault) -> Outcome:
+        """Move or reset a node's clock. Raises WorldError."""
         member = self._members[action.node]
-        call, wal = member.host.call, Path(member.wal)
-        if not isinstance(action, ClockFault):
-            return await self._touch_disk(action, member)
 
         async def read() -> Any:
             return await self._ask(member, control.AskClock(), ANSWER_LIMIT)
 
-        is_mute = member.running is None or member.paused
-        return await node_faults.set_clock(action, call, wal, None if is_mute else read)
+        call, wal = member.host.call, Path(member.wal)
+        return await node_faults.set_clock(action, call, wal, read if member.runs() else None)
 
-    async def _touch_disk(self, action: DiskFault, member: Member) -> Outcome:
+    async def touch_disk(self, action: DiskFault) -> Outcome:
         """Do this to a node's disk; a full one that is mended may have ended the node."""
+        member = self._members[action.node]
         if isinstance(action, FillDisk):
             self.ills.note(action)  # it may end before we are told that the disk is full
         outcome = await node_faults.touch_disk(action, member.host.call, Path(member.wal))
@@ -246,31 +243,37 @@ class Cluster:
         """Take note that a node does not run, and of whose doing it is."""
         (self.hindered if isinstance(error, PortTaken) else self.unhealthy).append(str(error))
 
-    async def pause(self, node: NodeId) -> dict[str, Any]:
+    async def pause(self, node: NodeId) -> Outcome:
         """SIGSTOP to all its processes; the proof is the machine's word that each has stopped."""
         member = self._members[node]
         assert member.running is not None
         await member.running.make(STOPPED)
         member.paused = True
-        return {"state": STOPPED}
+        return Outcome(True, "", {"state": STOPPED})
 
-    async def resume(self, node: NodeId) -> dict[str, Any]:
+    async def resume(self, node: NodeId) -> Outcome:
         """SIGCONT to all its processes; the proof is the machine's word that each goes on."""
         member = self._members[node]
         assert member.running is not None
         await member.running.make(RUNNING)
         member.paused = False
-        return {"state": RUNNING}
+        return Outcome(True, "", {"state": RUNNING})
 
-    async def disturb(self, action: Cut | Shape | Mend) -> dict[str, int]:
-        """Have the fabric carry this out; a Mend's counts."""
-        if isinstance(action, Mend):
-            counts = await self.fabric.mend(action.tag)
-            self.tags.discard(action.tag)
-            return counts
+    async def disturb(self, action: Cut | Shape) -> Outcome:
+        """Have the fabric cut or disturb links."""
         await self.fabric.disturb(action)
         self.tags.add(action.tag)
-        return {}
+        return Outcome(True)
+
+    async def mend(self, tag: str) -> Outcome:
+        """Undo that; the proof counts what became of messages."""
+        counts = await self.fabric.mend(tag)
+        self.tags.discard(tag)
+        return Outcome(True, "", dict(counts))
+
+    async def operate(self, action: OfPrograms) -> Outcome:
+        """Only programs have operators."""
+        raise AssertionError(f"{action!r} is for programs")
 
     async def dumps(self) -> dict[NodeId, Dump]:
         """What each node holds that is up; paused ones go on for it. They are asked one after

@@ -39,7 +39,8 @@ from weaklink.harness.contracts.nemesis import (
     ClockFault,
     Corrupt,
     DiskFault,
-    Load,
+    Finish,
+    OfPrograms,
     Outcome,
     Role,
     Run,
@@ -200,7 +201,7 @@ class Programs(Cluster):
                     raise WorldError(f"{what}: {error}") from None
             await asyncio.sleep(DO_AGAIN)
 
-    async def start(self, node: NodeId, *, serves: bool = False) -> dict[str, Any]:
+    async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
         """Start a node again from its folder; returns when it takes connections: whether it can
         serve is another matter, which is waited for only where it has to. Neither is waited for
         while others are down or cut off, for whose return it may wait itself. The proof is its
@@ -219,7 +220,7 @@ class Programs(Cluster):
             raise
         if serves:
             await self._until_served(member)
-        return await self._operator.version(member, "is")
+        return Outcome(True, "", await self._operator.version(member, "is"))
 
     async def _until_served(self, member: Member) -> None:
         """Wait until a node serves again, for as long as nothing else can be in its way."""
@@ -231,22 +232,23 @@ class Programs(Cluster):
                 return
             await asyncio.sleep(LOOK_EVERY)
 
-    async def operate(self, action: Change | Save | Load | Run) -> dict[str, Any]:
-        """Do what operators do to databases, and nobody to our own systems; the proof. Raises
-        WorldError."""
+    async def operate(self, action: OfPrograms) -> Outcome:
+        """Do what operators do to databases, and nobody to our own systems. Raises WorldError."""
+        if isinstance(action, Finish):
+            return await self._finish(action.tag)
         if isinstance(action, Run):
             words = self.database.urls(self._seen_by(CLIENTS))
             over = partial(self.roles.begins, CLIENTS, ended(action.tag))
             self._operator.begin(action, self.hosts.own, words, over)
-            return {}
+            return Outcome(True)
         member = self._members[action.node]
         if not isinstance(action, Change):
-            return await self._operator.back_up(action, member)
+            return Outcome(True, "", await self._operator.back_up(action, member))
         database = self._operator.made(member, action.to)
         await self._look_for_programs({member.name: database.part(member.name)})
-        return await self._operator.change(member, database)
+        return Outcome(True, "", await self._operator.change(member, database))
 
-    async def finish(self, tag: str) -> Outcome:
+    async def _finish(self, tag: str) -> Outcome:
         """Wait for the end of a command, and take note where it has failed."""
         try:
             return Outcome(True, "", await self._operator.finish(tag))
@@ -306,33 +308,34 @@ class Programs(Cluster):
     def _asks_to_end(self, node: NodeId) -> int:
         return signal.Signals[self.database.part(node).stop_signal]
 
-    async def kill(self, node: NodeId) -> dict[str, Any]:
+    async def kill(self, node: NodeId) -> Outcome:
         """SIGKILL to all its processes; nobody else gets its ports until it starts again."""
         if node in self._ports:
             self._ports[node].open(False)
         return await super().kill(node)
 
-    async def wipe(self, node: NodeId) -> dict[str, Any]:
+    async def wipe(self, node: NodeId) -> Outcome:
         """Remove all that a node has kept which is down; the proof is how many files."""
         member = self._members[node]
         assert member.running is None
-        return {"files": await member.host.call(files.remove, member.data)}
+        return Outcome(True, "", {"files": await member.host.call(files.remove, member.data)})
 
-    async def crash(self, node: NodeId, *, torn: bool) -> dict[str, Any]:
+    async def crash(self, node: NodeId, *, torn: bool) -> Outcome:
         """SIGKILL, and what it had not synced is lost or torn; the proof says of how many files."""
-        proof = await self.kill(node)
+        killed = await self.kill(node)
         share = self._rng.random() if torn else 0.0
         lost = await self._disks.lose(self._members[node], torn=torn, share=share)
-        return {**proof, **lost}
+        return Outcome(True, "", killed.proof | lost)
 
-    async def afflict(self, action: ClockFault | DiskFault) -> Outcome:
-        """Do this to a node's clock or disk."""
-        member = self._members[action.node]
-        if isinstance(action, ClockFault):
-            return await self._clocks.set_clock(action, member)
+    async def set_clock(self, action: ClockFault) -> Outcome:
+        """Move or reset a program's clock."""
+        return await self._clocks.set_clock(action, self._members[action.node])
+
+    async def touch_disk(self, action: DiskFault) -> Outcome:
+        """Slow, fill or mend a program's disk."""
         if isinstance(action, Corrupt):
             return Outcome(False, f"nobody but {self.database.name!r} knows its records")
-        return await self._touch_disk(action, member)
+        return await super().touch_disk(action)
 
     async def _found_no_room(self, member: Member, code: int) -> bool:
         """Whether its disk is full and refused it something: a program's code says nothing."""

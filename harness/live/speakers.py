@@ -13,13 +13,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple, cast
 
 from msgspec import json
 
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
+from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Outcome, Shape
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.contracts.speaking import Body, Envelope, Speaking
 from weaklink.harness.contracts.system import plain
@@ -66,10 +66,10 @@ class Speakers(Cluster):
         self._received = received
         return Line(partial(self._send, node))
 
-    async def wipe(self, node: NodeId) -> dict[str, Any]:
+    async def wipe(self, node: NodeId) -> Outcome:
         """Remove what a program that is down has in its own folder; the proof is how many files."""
         member = self._members[node]
-        return {"files": await member.host.call(files.remove, member.data)}
+        return Outcome(True, "", {"files": await member.host.call(files.remove, member.data)})
 
     async def close(self) -> None:
         """End every process, wherever it stands; nothing is left when this returns."""

@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Setup
@@ -14,29 +13,16 @@ from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
     Administer,
-    Change,
     ClockFault,
-    Crash,
     Cut,
-    DiskFault,
-    Finish,
-    Kill,
-    Load,
-    Mend,
     Outcome,
-    Pause,
-    Resume,
-    Run,
-    Save,
     Shape,
     Start,
-    Terminate,
-    Wipe,
 )
 from weaklink.harness.contracts.speaking import speaks
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.error import WorldError
-from weaklink.harness.inject import administered, home_of_administrator, refusal
+from weaklink.harness.inject import administered, carry_out, home_of_administrator, refusal
 from weaklink.harness.live.client import Clients
 from weaklink.harness.live.clocks import RunClock
 from weaklink.harness.live.cluster import Cluster
@@ -133,42 +119,10 @@ class Stage:
         return outcome
 
     async def _act(self, action: Action) -> Outcome:
-        """Carry out an action that makes sense."""
-        if isinstance(action, ClockFault | DiskFault):
-            return await self.cluster.afflict(action)
-        if isinstance(action, Finish):
-            assert isinstance(self.cluster, Programs)
-            return await self.cluster.finish(action.tag)
-        proof = await self._strike(action)
-        if (
-            isinstance(action, Start)
-            and action.serves
-            and action.node not in self.cluster.view().up
-        ):
-            return Outcome(False, f"{action.node} has ended again", proof)
-        return Outcome(True, "", proof)
-
-    async def _strike(self, action: Action) -> dict[str, Any]:
-        """Carry out one that has no way to fail but the world's; the proof."""
-        cluster = self.cluster
-        if isinstance(action, Kill):
-            return await cluster.kill(action.node)
-        if isinstance(action, Terminate):
-            return await cluster.terminate(action.node, action.grace)
-        if isinstance(action, Crash):
-            return await cluster.crash(action.node, torn=action.torn)
-        if isinstance(action, Pause):
-            return await cluster.pause(action.node)
-        if isinstance(action, Resume):
-            return await cluster.resume(action.node)
+        """Carry out an action that makes sense. Clients connect to a node that has started."""
+        outcome = await carry_out(action, self.cluster)
         if isinstance(action, Start):
-            proof = await cluster.start(action.node, serves=action.serves)
             await self.clients.reach(action.node)
-            return proof
-        if isinstance(action, Change | Save | Load | Run):
-            assert isinstance(cluster, Programs), f"{action!r} is for programs"
-            return await cluster.operate(action)
-        if isinstance(action, Wipe):
-            return await cluster.wipe(action.node)
-        assert isinstance(action, Cut | Shape | Mend)
-        return dict(await cluster.disturb(action))
+            if action.serves and action.node not in self.cluster.view().up:
+                return Outcome(False, f"{action.node} has ended again", outcome.proof)
+        return outcome

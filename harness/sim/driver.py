@@ -23,24 +23,15 @@ from weaklink.harness.contracts.nemesis import (
     BumpClock,
     ClockFault,
     Corrupt,
-    Crash,
     Cut,
     DiskFault,
     FillDisk,
-    Finish,
-    Kill,
-    Mend,
+    OfPrograms,
     Outcome,
-    Pause,
-    Resume,
-    Run,
     Shape,
     SlowDisk,
-    Start,
     StrobeClock,
-    Terminate,
     View,
-    Wipe,
     moves_clocks,
 )
 from weaklink.harness.contracts.protocol import Dump, NodeId, Note, unlike
@@ -52,6 +43,7 @@ from weaklink.harness.inject import (
     Members,
     Roles,
     administered,
+    carry_out,
     home_of_administrator,
     injection,
     refusal,
@@ -70,6 +62,7 @@ _AT_ONCE = 100_000  # events at one moment: so many have no end
 _FAULT_TAKES = 1 * MS  # from a nemesis op's invocation to its completion
 _DUMPS = 3  # times that nodes with different states are asked again what they hold
 _DUMP_AGAIN = 50 * MS
+_OURS = ("weaklink.harness.sim.", "weaklink.harness.inject")  # modules on the way to a core
 _REPLY_TAKES = 1 * US  # to complete an op in the instant of its invocation: else time might stop
 
 
@@ -175,8 +168,8 @@ class SimRun:
         """Until Stop and the time to settle are over, or an invariant is broken."""
         violation = None
         try:
-            for node in self.nodes.values():
-                self._start(node)
+            for node in self.nodes:
+                self.start(node)
             self.sim.at(self.options.warmup, self._begin)
             if self.options.reseed:
                 self.sim.at(self.options.reseed, self._reseed)
@@ -207,7 +200,7 @@ class SimRun:
         """The node whose core was called when this was raised; None where it is a mistake of
         ours, or of a client."""
         for frame, _ in walk_tb(error.__traceback__):
-            if not str(frame.f_globals.get("__name__")).startswith("weaklink.harness.sim."):
+            if not str(frame.f_globals.get("__name__")).startswith(_OURS):
                 called = next(iter(frame.f_locals.values()), None)  # `self` of a method
                 cores = ((node.name, node.core) for node in self.nodes.values())
                 return next((name for name, core in cores if core and core is called), None)
@@ -401,42 +394,17 @@ class SimRun:
         why = refusal(action, self._view(), self.network.in_force, self.setup.system.supports)
         if why:
             return Outcome(False, why)
-        outcome = self._act(action)
-        if outcome is not None and outcome.done:
-            self.ills.note(action)
-        return outcome
-
-    def _act(self, action: Action) -> Outcome | None:
         if isinstance(action, Administer):
             self._administer(action.op)
             return None
-        if isinstance(action, Cut | Shape):
-            self.network.disturb(action)
-            return Outcome(True)
-        if isinstance(action, Mend):
-            return Outcome(True, "", self.network.mend(action.tag))
-        assert not isinstance(action, Run | Finish), f"nobody can do {action!r} here"
-        node = self.nodes[action.node]
-        if isinstance(action, Start):
-            return self._start(node)
-        if isinstance(action, Kill):
-            return self._kill(node)
-        if isinstance(action, Terminate):
-            return self._kill(node, signal=15)
-        if isinstance(action, Crash):
-            return self._kill(node, torn=action.torn)
-        if isinstance(action, Wipe):
-            return self._wipe(node)
-        if isinstance(action, ClockFault):
-            return self._set_clock(node, action)
-        if isinstance(action, DiskFault):
-            return self._touch_disk(node, action)
-        if isinstance(action, Pause):
-            return self._pause(node)
-        assert isinstance(action, Resume), f"unknown action {action!r}"
-        return self._resume(node)
+        outcome = carry_out(action, self)
+        if outcome.done:
+            self.ills.note(action)
+        return outcome
 
-    def _start(self, node: Node) -> Outcome:
+    def start(self, name: NodeId, *, serves: bool = False) -> Outcome:
+        """Start a node from its disk. A core serves as soon as it has started."""
+        node = self.nodes[name]
         try:
             stored = node.disk.load()
         except WorldError as error:
@@ -450,8 +418,17 @@ class SimRun:
         self.sim.begin(node, core.start(stored, self.sim.local(node)))
         return Outcome(True)
 
-    def _kill(self, node: Node, torn: bool | None = None, signal: int = 9) -> Outcome:
+    def terminate(self, name: NodeId, grace: Nanos) -> Outcome:
+        """End a node, which has nothing to put in order."""
+        return self.kill(name, signal=15)
+
+    def crash(self, name: NodeId, *, torn: bool) -> Outcome:
+        """End a node, and lose or tear what it had not synced."""
+        return self.kill(name, torn)
+
+    def kill(self, name: NodeId, torn: bool | None = None, signal: int = 9) -> Outcome:
         """Kill a node's process. Where `torn` is given, all that was not synced is lost, too."""
+        node = self.nodes[name]
         unsent = self.sim.lose_tail(node, self.random_crash)
         if torn is None:
             left, proof = node.disk.crash(self.random_crash), {}
@@ -471,7 +448,9 @@ class SimRun:
         self.roles.clear(node.name)
         self.journal.line(node.name, self.time(), "ends: no space left on its disk", {})
 
-    def _set_clock(self, node: Node, action: ClockFault) -> Outcome:
+    def set_clock(self, action: ClockFault) -> Outcome:
+        """Move or reset a node's clock."""
+        node = self.nodes[action.node]
         clock, now = node.clock or self.true, self.sim.now
         if isinstance(action, BumpClock):
             moved = replace(clock, offset=clock.offset + action.by)
@@ -487,7 +466,9 @@ class SimRun:
         self.journal.line(node.name, self.time(), "clock", proof)
         return Outcome(True, "", proof)
 
-    def _touch_disk(self, node: Node, action: DiskFault) -> Outcome:
+    def touch_disk(self, action: DiskFault) -> Outcome:
+        """Slow, fill, damage or mend a node's disk."""
+        node = self.nodes[action.node]
         disk, proof = node.disk, {}
         if isinstance(action, SlowDisk):
             disk.delay = action.delay
@@ -508,20 +489,36 @@ class SimRun:
         self.journal.line(node.name, self.time(), type(action).__name__, proof)
         return Outcome(True, "", {name: count for name, count in proof.items() if count})
 
-    def _wipe(self, node: Node) -> Outcome:
-        gone = {"records": node.disk.clear()}
-        self.journal.line(node.name, self.time(), "wipe", gone)
+    def wipe(self, name: NodeId) -> Outcome:
+        """Empty the disk of a node that is down."""
+        gone = {"records": self.nodes[name].disk.clear()}
+        self.journal.line(name, self.time(), "wipe", gone)
         return Outcome(True, "", gone)
 
-    def _pause(self, node: Node) -> Outcome:
-        self.sim.pause(node)
-        self.journal.line(node.name, self.time(), "pause", {})
+    def pause(self, name: NodeId) -> Outcome:
+        """Stop a node, which keeps its state."""
+        self.sim.pause(self.nodes[name])
+        self.journal.line(name, self.time(), "pause", {})
         return Outcome(True, "", {"state": "stopped"})
 
-    def _resume(self, node: Node) -> Outcome:
-        self.journal.line(node.name, self.time(), "resume", {"waiting": len(node.inbox)})
-        self.sim.resume(node)
+    def resume(self, name: NodeId) -> Outcome:
+        """Let a paused node go on with what has come meanwhile."""
+        self.journal.line(name, self.time(), "resume", {"waiting": len(self.nodes[name].inbox)})
+        self.sim.resume(self.nodes[name])
         return Outcome(True)
+
+    def disturb(self, action: Cut | Shape) -> Outcome:
+        """Cut or disturb links."""
+        self.network.disturb(action)
+        return Outcome(True)
+
+    def mend(self, tag: str) -> Outcome:
+        """Undo that; the proof counts what became of messages."""
+        return Outcome(True, "", self.network.mend(tag))
+
+    def operate(self, action: OfPrograms) -> Outcome:
+        """Only programs have operators."""
+        raise AssertionError(f"nobody can do {action!r} here")
 
     # What is seen
 

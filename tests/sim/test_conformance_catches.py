@@ -17,7 +17,7 @@ from weaklink.harness.testing.driver_conformance import Promise, keep
 
 _disturb = Network.disturb
 _mend = Network.mend
-_set_clock = SimRun._set_clock
+_set_clock = SimRun.set_clock
 
 
 def _deaf_disturb(self: Network, action: Any) -> None:
@@ -59,12 +59,13 @@ def _keep_timers(self: Endpoint) -> None:
     pass
 
 
-def _no_pause(self: Any, node: Node) -> Outcome:
-    node.paused = True
+def _no_pause(self: Any, name: str) -> Outcome:
+    self.nodes[name].paused = True
     return Outcome(True, "", {"state": "stopped"})
 
 
-def _forget_inbox(self: Any, node: Node) -> Outcome:
+def _forget_inbox(self: Any, name: str) -> Outcome:
+    node = self.nodes[name]
     node.paused = False
     node.inbox.clear()
     self.sim.unblock(node)
@@ -80,8 +81,8 @@ def _rehire(self: Any, client: Client, process: int) -> None:
     self.clients[process + self.setup.concurrency] = self.clients.pop(process)
 
 
-def _wipe_nothing(self: Any, node: Node) -> Outcome:
-    return Outcome(True, "", {"records": len(node.disk.records)})
+def _wipe_nothing(self: Any, name: str) -> Outcome:
+    return Outcome(True, "", {"records": len(self.nodes[name].disk.records)})
 
 
 def _last_said(self: Any, data: Any) -> None:
@@ -97,13 +98,13 @@ def _never_dismissed(self: Any, client: Client, op: Any) -> None:
     self._go_on([Outcome(True, "", {"type": op.type, "value": op.value})])
 
 
-def _still_clock(self: Any, node: Node, action: Any) -> Outcome:
+def _still_clock(self: Any, action: Any) -> Outcome:
     return Outcome(True, "", {"moved_ms": 100_000, "off_ms": 100_000})
 
 
-def _fast_timers(self: Any, node: Node, action: Any) -> Outcome:
+def _fast_timers(self: Any, action: Any) -> Outcome:
     """A clock that is bumped takes the timers along."""
-    moved = _set_clock(self, node, action)
+    moved, node = _set_clock(self, action), self.nodes[action.node]
     for timer in node.timers.values():
         timer.deadline = max(self.sim.now, timer.deadline - getattr(action, "by", 0))
         self.sim._queue_timer(node, timer, timer.deadline)
@@ -167,19 +168,19 @@ BROKEN: tuple[tuple[str, Callable[..., Any], Promise], ...] = (
     ),
     ("sim.cluster.Endpoint.forget_timers", _keep_timers, promised.old_timers_never_fire),
     (
-        "sim.driver.SimRun._pause",
+        "sim.driver.SimRun.pause",
         _no_pause,
         promised.a_paused_node_misses_time_and_keeps_its_state,
     ),
     (
-        "sim.driver.SimRun._resume",
+        "sim.driver.SimRun.resume",
         _forget_inbox,
         promised.a_paused_node_misses_time_and_keeps_its_state,
     ),
     ("sim.driver.SimRun._retire", _rehire, promised.an_unknown_outcome_retires_the_process),
     ("inject.Roles.clear", _nothing, promised.the_newest_role_wins),
     ("inject.Members.note", _last_said, promised.the_newest_members_are_seen),
-    ("sim.driver.SimRun._wipe", _wipe_nothing, promised.a_wiped_node_starts_with_nothing),
+    ("sim.driver.SimRun.wipe", _wipe_nothing, promised.a_wiped_node_starts_with_nothing),
     (
         "sim.driver.SimRun._observed",
         _observe_all,
@@ -196,17 +197,17 @@ BROKEN: tuple[tuple[str, Callable[..., Any], Promise], ...] = (
         promised.what_nodes_held_and_noted_is_kept,
     ),
     (
-        "sim.driver.SimRun._set_clock",
+        "sim.driver.SimRun.set_clock",
         _still_clock,
         promised.a_clock_that_is_bumped_shows_so_and_can_be_reset,
     ),
     (
-        "sim.driver.SimRun._set_clock",
+        "sim.driver.SimRun.set_clock",
         _still_clock,
         promised.a_clock_that_strobes_jumps_there_and_back,
     ),
     (
-        "sim.driver.SimRun._set_clock",
+        "sim.driver.SimRun.set_clock",
         _fast_timers,
         promised.timers_keep_true_time_whatever_a_clock_shows,
     ),
