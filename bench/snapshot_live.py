@@ -42,7 +42,6 @@ Told = Generator[Any, Any, None]
 class Acts:
     """A nemesis whose ops carry their actions."""
 
-    fs = frozenset({"act"})
     needs: frozenset[type] = frozenset()
     asks: frozenset[str] = frozenset()
 

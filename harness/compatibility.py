@@ -158,8 +158,7 @@ def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:
 
 def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
     """Mistakes in a fault that the system cannot do, or whose targets it does not have."""
-    from weaklink.nemesis.links import is_cut
-    from weaklink.nemesis.target import alternatives, in_service, is_node, nodes_named
+    from weaklink.nemesis.target import nodes_named
 
     missing = sorted(nemesis.asks - system.supports)
     shards, there = fault.options.get("shards", 0), getattr(system, "shards", None)
@@ -171,8 +170,7 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
         yield field, what
     elif there is not None and shards > there:
         yield f"{field}.shards", f"{shards} are asked for, but {system.name!r} has {there} here"
-    database = foreign(system)
-    if database is None and not nemesis.needs.isdisjoint(OF_PROGRAMS):
+    if foreign(system) is None and not nemesis.needs.isdisjoint(OF_PROGRAMS):
         yield field, f"{fault.name} is for programs and databases, and {system.name!r} is neither"
     known = everyone(system)
     for option in ("targets", "links"):
@@ -182,44 +180,43 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
     for moment in moments(fault.options):
         if why := why_never(moment, system):
             yield f"{field}.when", why
-    services = getattr(system, "services", {})
-    drawn = alternatives(fault.options.get("targets", "one"))
-    groups = [one for one in drawn if isinstance(one, list) and not all(map(is_node, one))]
-    words = [*dict.fromkeys(word for group in groups for word in group if not is_node(word))]
+    yield from _of_targets(field, fault, nemesis, system)
+
+
+def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
+    """Roles, counts and services that the system does not have, or has too few of."""
+    from weaklink.nemesis import target
+    from weaklink.nemesis.links import is_cut
+
+    known, services, database = everyone(system), getattr(system, "services", {}), foreign(system)
+    drawn, there = target.alternatives(target.of(fault.options)), f"{field}.targets"
+    groups = [*filter(target.has_words, drawn)]
     for group in groups:
-        for word in dict.fromkeys(group):
-            service, target = in_service(word)
+        for whole in dict.fromkeys(group):
+            service, word = target.in_service(whole)
             most = len(services.get(service, known) if service else system.nodes)
-            most = len(known) if target == "manager" else most - (target == "follower")
-            if (count := group.count(word)) > max(1, most):
-                yield f"{field}.targets", f"{word} is named {count} times, for {most} such nodes"
+            most = len(known) if word == "manager" else most - (word == "follower")
+            if (count := group.count(whole)) > max(1, most):
+                yield there, f"{whole} is named {count} times, for {most} such nodes"
+    words = dict.fromkeys(word for group in groups for word in group if not target.is_node(word))
+    cuts = fault.name == "partition" and "links" not in fault.options
     for place, whole in enumerate((*drawn, *words)):
-        service, target = in_service(whole)
+        service, word = target.in_service(whole)
         if service and service not in services:
-            yield (
-                f"{field}.targets",
-                f"there is no service {service!r}: {nearest(service, [*services])}",
-            )
+            yield there, f"there is no service {service!r}: {nearest(service, [*services])}"
             continue
-        nodes = services[service] if service else system.nodes
+        nodes, name = services[service] if service else system.nodes, repr(service or system.name)
         if database and Save in nemesis.needs and not database.part(nodes[0]).backs_up:
-            what = f"nobody says how to take a backup of {service or system.name!r}"
+            what = f"nobody says how to take a backup of {name}"
             yield field, f"{what}: a program's `backup` and `restore` do"
         roles = database.part(nodes[0]).roles if database and service else system.roles
-        if isinstance(target, str) and target in ROLES and target not in roles:
-            has = ", ".join(sorted(roles)) or "none"
-            name = repr(service or system.name)
-            yield f"{field}.targets", f"{name} has no {target}; its roles: {has}"
-        if target == EXPENDABLE and len(nodes) < 3:
-            yield f"{field}.targets", "no node is expendable: that takes 3 nodes or more"
-        elif (
-            fault.name == "partition"
-            and "links" not in fault.options
-            and place < len(drawn)
-            and not is_cut(target, nodes, [node for node in known if node not in nodes])
-        ):
-            what = f"{target!r} cuts nothing: there is nobody on the other side"
-            yield f"{field}.targets", what
+        if word in ROLES and word not in roles:
+            yield there, f"{name} has no {word}; its roles: {', '.join(sorted(roles)) or 'none'}"
+        others = [node for node in known if node not in nodes]
+        if word == EXPENDABLE and len(nodes) < 3:
+            yield there, "no node is expendable: that takes 3 nodes or more"
+        elif cuts and place < len(drawn) and not is_cut(word, nodes, others):
+            yield there, f"{word!r} cuts nothing: there is nobody on the other side"
 
 
 def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
@@ -276,13 +273,8 @@ def _of_database(plan: Plan, database: Database) -> Mistakes:
         if kind == "clock" and database.clockless:
             yield field, f"the clock of {name!r} cannot be moved: {database.clockless}"
         if fault.name == "corrupt":
-            yield (
-                field,
-                (
-                    f"corrupt is for our own systems: nobody but {name!r} knows its records, "
-                    "and how a node comes back without them; torn-write can be done"
-                ),
-            )
+            what = f"nobody but {name!r} knows its records, and how a node comes back without them"
+            yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
         if fault.name in ("slow-disk", "fill-disk") and disk in ("lazyfs", "syscalls"):
             yield field, f"{disk} knows no {fault.name}: `options: {{disk: own}}`, or leave it out"
 

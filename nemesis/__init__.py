@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.contracts.nemesis import THAT_NODE, Nemesis
+from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.plan import option
 from weaklink.harness.plan.option import Options
@@ -47,7 +47,7 @@ def fault(
         @wraps(make)
         def packaged(options: Options, rng: Random, interval: Nanos, name: str) -> Package:
             option.known(options, option.SCHEDULE | set(names))
-            targets = options.get("targets", THAT_NODE if "when" in options else "one")
+            targets = target.of(options)
             check(targets)
             nemesis = make(options)
             if "links" in options:  # named, not drawn
@@ -72,12 +72,7 @@ def partition(options: Options) -> Nemesis:
     primaries; a grudge map {node: [nodes it refuses to hear]}; or a list, one of which is drawn at
     each start. `clients: true` cuts the isolated side off from clients too. Or `links`, pairs of
     nodes, alone."""
-    if "links" in options and options.keys() & {"targets", "clients"}:
-        raise ValueError("either `links` or `targets` (and `clients`), not both")
-    return Partition(
-        clients=option.flag(options, "clients", False),
-        links=links_option(options) if "links" in options else (),
-    )
+    return Partition(links=links_option(options), clients=option.flag(options, "clients", False))
 
 
 @fault(
@@ -89,13 +84,8 @@ def packet(options: Options) -> Nemesis:
     """Disturb links: `delay`, `jitter` (durations), `loss`, `duplicate`, `reorder` (shares), on all
     links to and from the targets (those of clients too, unless `clients: false`), or on `links`,
     pairs of nodes. Doubles come up to `late` (0s) after their originals."""
-    if "links" in options and options.keys() & {"targets", "clients"}:
-        raise ValueError("either `links` or `targets` (and `clients`), not both")
-    return Packet(
-        behaviour_of(options),
-        links=links_option(options) if "links" in options else (),
-        clients=option.flag(options, "clients", True),
-    )
+    links = links_option(options)
+    return Packet(behaviour_of(options), links=links, clients=option.flag(options, "clients", True))
 
 
 @fault("kill", "start", "targets", "wipe", "announced")

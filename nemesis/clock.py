@@ -18,7 +18,6 @@ from weaklink.harness.contracts.nemesis import (
     CLOCK,
     Action,
     BumpClock,
-    Outcome,
     ResetClock,
     StrobeClock,
     View,
@@ -26,7 +25,8 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.op import Op
 from weaklink.harness.plan import option
-from weaklink.nemesis import report, target
+from weaklink.nemesis import target
+from weaklink.nemesis.holding import Holding
 
 LEAST, MOST = 2, 18  # a jump that no option names is of 2^2 to 2^18 ms, as Jepsen's are
 
@@ -52,23 +52,14 @@ class Strobe(Struct, frozen=True):
     period: Nanos
 
 
-class Clocks:
-    """bump-clock or strobe-clock, and reset-clock.
-
-    It remembers whose clocks it has moved.
-    """
-
-    needs: frozenset[type]
-    asks: frozenset[str] = frozenset()
+class Clocks(Holding):
+    """bump-clock or strobe-clock, and reset-clock."""
 
     def __init__(self, change: Jump | Strobe) -> None:
+        is_jump = isinstance(change, Jump)
+        needs = frozenset({BumpClock if is_jump else StrobeClock, ResetClock})
+        super().__init__("clock", "bump-clock" if is_jump else "strobe-clock", needs)
         self._change = change
-        kind = BumpClock if isinstance(change, Jump) else StrobeClock
-        self._begin = "bump-clock" if isinstance(change, Jump) else "strobe-clock"
-        self.fs = frozenset({self._begin, "reset-clock"})
-        self.needs = frozenset({kind, ResetClock})
-        self._held: tuple[NodeId, ...] = ()
-        self._why = ""
 
     def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
         """Move the clocks of the targets, each by a draw of its own; or reset all clocks that this
@@ -76,10 +67,7 @@ class Clocks:
         if op.f != self._begin:
             return [ResetClock(node) for node in self._held]
         off = {node for node, ill in view.ills if ill == CLOCK}
-        fit = [n for n in view.nodes if view.runs(n) and n not in off]
-        spec = op.value["targets"]
-        nodes = target.nodes_of(spec, view, rng, fit)
-        self._why = target.nobody(spec)
+        nodes, self.why = target.aim(op, view, rng, lambda n: view.runs(n) and n not in off)
         return [self._moved(node, rng) for node in nodes]
 
     def _moved(self, node: NodeId, rng: Random) -> Action:
@@ -87,19 +75,8 @@ class Clocks:
             return StrobeClock(node, self._change.delta, self._change.period)
         return BumpClock(node, self._change.draw(rng))
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
-        """Installed, with how far the nodes' own clocks say that they went; healed, with how far
-        off they were until then."""
-        done = [a for a, o in zip(actions, outcomes, strict=True) if o.done]
-        nodes = tuple(action.node for action in done)  # type: ignore[union-attr]
-        if op.f == self._begin:
-            self._held = tuple(sorted({*self._held, *nodes}))
-            shape = ", ".join(map(_words, done))
-            return report.started(
-                op, "clock", outcomes, targets=nodes, shape=shape, why=self._why
-            )  # fmt: skip
-        self._held = tuple(node for node in self._held if node not in nodes)
-        return report.ended(op, "clock", outcomes, targets=nodes)
+    def _shape(self, done: Sequence[Action]) -> str:
+        return ", ".join(map(_words, done))
 
 
 def _words(action: Action) -> str:

@@ -16,7 +16,6 @@ from weaklink.nemesis import report
 class Command:
     """run begins the command, ran waits for its end. Other faults may come while it runs."""
 
-    fs = frozenset({"run", "ran"})
     needs: frozenset[type] = frozenset({Run, Finish})
     asks: frozenset[str] = frozenset()
     lasts: Nanos = 0  # as long as it takes

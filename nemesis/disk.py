@@ -15,13 +15,13 @@ from weaklink.harness.contracts.nemesis import (
     FULL,
     SLOW,
     Action,
+    Actions,
     Corrupt,
     Crash,
     FillDisk,
     Kill,
     MendDisk,
     Outcome,
-    Plan,
     SlowDisk,
     Start,
     View,
@@ -29,40 +29,31 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.op import Op
 from weaklink.nemesis import report, target
+from weaklink.nemesis.holding import Holding, nodes_in
 from weaklink.nemesis.member import TRIES, Acting, KillAndWipe
 from weaklink.nemesis.process import Process
 
 MEND = "mend-disk"
 
 
-class Disks:
+class Disks(Holding):
     """slow-disk or fill-disk, and mend-disk: which mends each disk that it broke, and starts a node
-    that has ended since its disk was full.
-
-    It remembers whose disks it has broken, and which nodes have ended of it.
-    """
-
-    asks: frozenset[str] = frozenset()
+    that has ended since its disk was full."""
 
     def __init__(
-        self, begin: str, what: str, strike: Callable[[NodeId], Action], words: str = ""
+        self, begin: str, what: str, strike: Callable[[NodeId], Action], words: str
     ) -> None:
-        self.fs = frozenset({begin, MEND})
-        self.needs = frozenset({type(strike("n1")), MendDisk, *([Start] if what == FULL else [])})
-        self._begin, self._what, self._strike, self._words = begin, what, strike, words
-        self._held: tuple[NodeId, ...] = ()
+        needs = frozenset({type(strike("n1")), MendDisk, *([Start] if what == FULL else [])})
+        super().__init__("disk", begin, needs, words)
+        self._what, self._strike = what, strike
         self._ended: tuple[NodeId, ...] = ()
-        self._why = ""
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """Break the disks of the targets; or mend all that it broke."""
         if op.f != self._begin:
             return self._mend(view)
         broken = {node for node, ill in view.ills if ill == self._what}
-        fit = [node for node in view.nodes if node in view.up and node not in broken]
-        spec = op.value["targets"]
-        nodes = target.nodes_of(spec, view, rng, fit)
-        self._why = target.nobody(spec)
+        nodes, self.why = target.aim(op, view, rng, lambda n: n in view.up - broken)
         return [self._strike(node) for node in nodes]
 
     def _mend(self, view: View) -> Acting:
@@ -75,21 +66,14 @@ class Disks:
 
     def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
         """Installed; healed with what the disks counted, once the nodes are up again."""
-        pairs = list(zip(actions, outcomes, strict=True))
         if op.f == self._begin:
-            nodes = _nodes([action for action, outcome in pairs if outcome.done])
-            self._held = tuple(sorted({*self._held, *nodes}))
-            shape = " ".join(filter(None, (*nodes, self._words)))
-            return report.started(op, "disk", outcomes, targets=nodes, shape=shape, why=self._why)
-        mended = _nodes([a for a, o in pairs if o.done and isinstance(a, MendDisk)])
-        started = _nodes([a for a, o in pairs if o.done and isinstance(a, Start)])
+            return super().done(op, actions, outcomes)
+        pairs = list(zip(actions, outcomes, strict=True))
+        mended = nodes_in([a for a, o in pairs if o.done and isinstance(a, MendDisk)])
+        started = nodes_in([a for a, o in pairs if o.done and isinstance(a, Start)])
         self._held = tuple(node for node in self._held if node not in mended)
         self._ended = tuple(node for node in self._ended if node not in started)
         return report.ended(op, "disk", outcomes, targets=mended or started)
-
-
-def _nodes(actions: Sequence[Action]) -> tuple[NodeId, ...]:
-    return tuple(action.node for action in actions)  # type: ignore[union-attr]
 
 
 def slow(delay: Nanos) -> Disks:
@@ -104,16 +88,12 @@ def fill() -> Disks:
 
 def lose() -> Process:
     """A kill that loses what was not synced; the nodes start when the disk is mended."""
-    return _crash("lose-unsynced", Crash, "lost what was not synced")
+    return Process("disk", "lose-unsynced", Crash, Start, "lost what was not synced")
 
 
 def tear() -> Process:
     """A kill that leaves a part of what was not synced, which ends within a record."""
-    return _crash("torn-write", lambda node: Crash(node, torn=True), "torn")
-
-
-def _crash(begin: str, strike: Callable[[NodeId], Action], words: str) -> Process:
-    return Process("disk", begin, MEND, strike, Start, frozenset({Crash, Start}), words)
+    return Process("disk", "torn-write", lambda node: Crash(node, torn=True), Start, "torn")
 
 
 class Corruption:
@@ -133,18 +113,16 @@ class Corruption:
     2018).
     """
 
-    fs = frozenset({"corrupt", MEND})
-
     def __init__(self, *, announced: bool = True, last: bool = False) -> None:
         self._last = last
-        kills = Process("disk", "corrupt", MEND, Kill, Start, frozenset({Kill, Start}))
+        kills = Process("disk", "corrupt", Kill, Start)
         self._lost = KillAndWipe(announced=announced, kills=kills, tries=TRIES)
         self._kills = kills
         self.asks: frozenset[str] = frozenset() if last else self._lost.asks
         needs = frozenset({Kill, Start}) if last else self._lost.needs
         self.needs: frozenset[type] = needs | {Corrupt}
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """Kill the targets; then damage a record on each node that is down. A node whose damaged
         record is not the last one tries to start, in vain."""
         if op.f == MEND:

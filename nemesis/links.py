@@ -72,8 +72,7 @@ class _Tagged:
 
 def _why_not(spec: Any, view: View) -> str:
     """Why a well-formed target names no link."""
-    has_words = isinstance(spec, list) and not all(map(target.is_node, spec))
-    if spec in ROLES or spec == "primaries" or has_words:
+    if spec in ROLES or spec == "primaries" or target.has_words(spec):
         return target.nobody(spec)
     n = len(view.nodes)
     return f"{n} node{'s are' if n != 1 else ' is'} too few for {spec}"
@@ -85,7 +84,6 @@ class Partition(_Tagged):
     are cut."""
 
     kind = "partition"
-    fs = frozenset({"start-partition", "stop-partition"})
     needs: frozenset[type] = frozenset({Cut, Mend})
     disturbs = frozenset({CUT})
 
@@ -114,7 +112,7 @@ def is_cut(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bo
     one node."""
     everyone = frozenset((*nodes, *managers))
     view = View(tuple(nodes), tuple(managers), everyone, frozenset(), {})
-    if isinstance(spec, list) and not all(map(target.is_node, spec)):
+    if target.has_words(spec):
         return "all" not in spec and len(spec) < len(everyone)
     is_role = spec in (*ROLES, "primaries", THAT_NODE)
     refusals, _ = _grudge("one" if is_role else spec, view, Random(0))
@@ -162,7 +160,6 @@ class Packet(_Tagged):
     or else all to and from the targets."""
 
     kind = "packet"
-    fs = frozenset({"start-packet", "stop-packet"})
     needs: frozenset[type] = frozenset({Shape, Mend})
 
     def __init__(
@@ -177,7 +174,7 @@ class Packet(_Tagged):
         nodes: tuple[NodeId, ...] = ()
         links: Sequence[Link] = self._links
         if not links:
-            nodes = target.nodes_of(op.value["targets"], view, rng)
+            nodes, _ = target.aim(op, view, rng)
             links = self._around(nodes, view)
         if not links:
             return []
@@ -232,6 +229,10 @@ def behaviour_of(options: Mapping[str, Any]) -> dict[str, Any]:
 
 def links_option(options: Mapping[str, Any]) -> list[Link]:
     """The option `links`, pairs of ends, each in both directions; raises ValueError."""
+    if "links" not in options:
+        return []
+    if options.keys() & {"targets", "clients"}:
+        raise ValueError("either `links` or `targets` (and `clients`), not both")
     pairs = options["links"]
     if not isinstance(pairs, list) or not pairs:
         raise ValueError(f"links: expected pairs such as [[n1, n2]], got {pairs!r}")

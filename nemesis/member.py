@@ -8,10 +8,10 @@ from random import Random
 
 from weaklink.harness.contracts.nemesis import (
     Action,
+    Actions,
     Administer,
     Kill,
     Outcome,
-    Plan,
     Start,
     View,
     Wipe,
@@ -43,21 +43,13 @@ def may_be_done(outcome: Outcome) -> bool:
     return outcome.done or outcome.proof.get("type") == INFO
 
 
-def asking(action: Administer) -> Generator[Action, Outcome, bool]:
-    """Ask for something until it is done, a few times; whether it is."""
-    for _ in range(TRIES):
-        if (yield action).done:
-            return True
-    return False
-
-
-def removing(node: NodeId, tries: int) -> Generator[Action, Outcome, Outcome]:
-    """Ask for a node to be taken out until it is, or so many times; what became of the last."""
-    outcome = yield remove(node)
+def asking(action: Administer, tries: int = TRIES) -> Generator[Action, Outcome, Outcome]:
+    """Ask for something until it is done, or so many times; what became of the last."""
+    outcome = yield action
     for _ in range(tries - 1):
         if outcome.done:
             break
-        outcome = yield remove(node)
+        outcome = yield action
     return outcome
 
 
@@ -68,7 +60,6 @@ class Member:
     It remembers which nodes it has out: those whose removal was done, or may have been.
     """
 
-    fs = frozenset({"shrink", "grow"})
     needs: frozenset[type] = frozenset({Administer})
     asks = ASKS
 
@@ -85,10 +76,8 @@ class Member:
 
     def _shrink(self, op: Op, view: View, rng: Random) -> Acting:
         members = [n for n in view.members or view.nodes if n not in self._out]
-        spec = op.value["targets"]
-        fit = [node for node in members if view.runs(node)]
-        nodes = target.nodes_of(spec, view, rng, fit)
-        self._why = "" if nodes else f"no member is {spec} now"
+        nodes, _ = target.aim(op, view, rng, lambda n: n in members and view.runs(n))
+        self._why = "" if nodes else f"no member is {op.value['targets']} now"
         for node in nodes:
             left = [member for member in members if member != node]
             self._why = self._against(node, members, left, view)
@@ -114,7 +103,7 @@ class Member:
         for node in self._out:
             if not view.runs(node):
                 self._why = f"{node} does not run"
-            elif (yield from asking(add(node))):
+            elif (yield from asking(add(node))).done:
                 self._out = tuple(n for n in self._out if n != node)
             else:  # whatever stands in the way of this one stands in the way of all
                 return
@@ -159,7 +148,6 @@ class KillAndWipe:
     A system may see to this by itself: with `announced` false nobody is told that a disk is lost.
     """
 
-    fs = frozenset({"kill", "start"})
     needs: frozenset[type] = frozenset({Kill, Start, Wipe, Administer})
     asks = ASKS
 
@@ -173,7 +161,7 @@ class KillAndWipe:
         self._kill = kills or kill()
         self._out: tuple[NodeId, ...] = ()
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """Kill the targets; or bring back all that this package holds, one after another."""
         planned = self._kill.plan(op, view, rng)
         if op.f == "kill":
@@ -187,7 +175,7 @@ class KillAndWipe:
         waiting = [node for node in self._out if node in view.up]
         for node in held:
             # also where it seems to be none: it may be, by now
-            removed = yield from removing(node, self._tries)
+            removed = yield from asking(remove(node), self._tries)
             was_member = node in (view.members or view.nodes)
             if was_member and node not in self._out and may_be_done(removed):
                 self._out = (*self._out, node)  # else another package has it out, and adds it
@@ -199,7 +187,7 @@ class KillAndWipe:
             yield from self._take_in(node)
 
     def _take_in(self, node: NodeId) -> Acting:
-        if (yield from asking(add(node))):
+        if (yield from asking(add(node))).done:
             self._out = tuple(n for n in self._out if n != node)
 
     def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
@@ -228,7 +216,6 @@ class Move:
     stop-move waits until all of it is there, and has the rest of it follow if it began in several
     places. A range has at least `slots` slots, and goes to one of `shards`."""
 
-    fs = frozenset({"start-move", "stop-move"})
     needs: frozenset[type] = frozenset({Administer})
     asks = frozenset({BEGIN, FINISH})
 

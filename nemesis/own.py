@@ -55,7 +55,6 @@ class Own:
     """The nemesis of such a function: it remembers what was done, until that is undone. `needs` are
     the actions that a driver has to be made ready for: BumpClock and StrobeClock."""
 
-    fs = frozenset({BEGIN, END})
     asks: frozenset[str] = frozenset()
 
     def __init__(self, act: Strike, name: str, needs: frozenset[type]) -> None:

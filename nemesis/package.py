@@ -15,13 +15,13 @@ from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.nemesis import (
     THAT_NODE,
     Action,
+    Actions,
     Administer,
     Cut,
     Link,
     Mend,
     Nemesis,
     Outcome,
-    Plan,
     Start,
     View,
 )
@@ -210,7 +210,6 @@ class Composed:
 
     def __init__(self, parts: Mapping[str, Nemesis]) -> None:
         self._parts = parts
-        self.fs = frozenset(f for part in parts.values() for f in part.fs)
         self.needs = frozenset(need for part in parts.values() for need in part.needs)
         self.asks = frozenset(f for part in parts.values() for f in part.asks)
         deeds: list[frozenset[str]] = [
@@ -219,7 +218,7 @@ class Composed:
         self.disturbs: frozenset[str] = frozenset().union(*deeds)
         self._cuts: dict[str, Sequence[Link]] = {}  # in force, by tag
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """The actions that the op's own package plans."""
         service, word = target.in_service(op.value.get("targets"))
         if service:

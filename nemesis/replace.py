@@ -9,9 +9,9 @@ from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.nemesis import (
     REPLACE,
     Action,
+    Actions,
     Administer,
     Outcome,
-    Plan,
     Start,
     Terminate,
     View,
@@ -30,14 +30,13 @@ class Replace:
     which starts with an empty disk. One that could not be exchanged stays down until the next end:
     perhaps another fault stands in the way."""
 
-    fs = frozenset({"replace", "replaced"})
     needs: frozenset[type] = frozenset({Terminate, Administer, Wipe, Start})
     asks = frozenset({REPLACE})
 
     def __init__(self, grace: Nanos) -> None:
-        self._restart = restart(grace, "replace", "replaced")
+        self._restart = restart(grace, "replace")
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """End the targets; or bring new members in their place."""
         planned = self._restart.plan(op, view, rng)
         if op.f == "replace":
@@ -48,7 +47,7 @@ class Replace:
     def _exchange(self, nodes: Sequence[NodeId], asked: NodeId) -> Acting:
         for node in nodes:
             ask = invoke(REPLACE, node, process=NEMESIS, node=asked)
-            if (yield from asking(Administer(ask))):
+            if (yield from asking(Administer(ask))).done:
                 yield Wipe(node)
                 yield Start(node, serves=True)
 

@@ -28,7 +28,6 @@ class Restore:
     It remembers whose backup is to be restored, and which nodes it has ended and not started.
     """
 
-    fs = frozenset({"backup", "restore"})
     needs: frozenset[type] = frozenset({Save, Terminate, Kill, Load, Start})
     asks: frozenset[str] = frozenset()
 
@@ -45,9 +44,7 @@ class Restore:
         return self._restore(view)
 
     def _save(self, op: Op, view: View, rng: Random) -> Acting:
-        fit = [node for node in view.nodes if view.runs(node)]
-        nodes = target.nodes_of(op.value["targets"], view, rng, fit)
-        self._why = target.nobody(op.value["targets"])
+        nodes, self._why = target.aim(op, view, rng, view.runs)
         for node in rng.sample(nodes, min(len(nodes), 1)):
             if (yield Save(node)).done:
                 self._nodes = view.nodes

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -12,11 +13,11 @@ from weaklink.harness import generator as gen
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.nemesis import (
     Action,
+    Actions,
     Administer,
     Change,
     Nemesis,
     Outcome,
-    Plan,
     Start,
     Terminate,
     View,
@@ -41,7 +42,7 @@ class InTurn:
     def __init__(
         self, inner: Nemesis, begin: str, each: Nanos, lasts: Nanos, back: Upgrade | None = None
     ) -> None:
-        self.fs, self.needs, self.asks = inner.fs, inner.needs, inner.asks
+        self.needs, self.asks = inner.needs, inner.asks
         self.lasts = lasts
         self._inner, self._begin, self._each, self._back = inner, begin, each, back
         self._left: tuple[NodeId, ...] = ()  # whose turn is to come
@@ -59,12 +60,11 @@ class InTurn:
             *(one_back, lambda _: (rest, one_back) if back.to_go_back else None),
         )
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """Begin with the next node, or with the first of new targets; or undo."""
         if op.f == self._begin:
             if not self._left:
-                fit = [node for node in view.nodes if view.runs(node)]
-                nodes = target.nodes_of(op.value["targets"], view, rng, fit)
+                nodes, _ = target.aim(op, view, rng, view.runs)
                 self._left = tuple(rng.sample(nodes, len(nodes)))
             if self._left:
                 node, *left = self._left
@@ -81,16 +81,9 @@ class InTurn:
         return self._inner.done(op, actions, outcomes)
 
 
-def restart(grace: Nanos, begin: str = "restart", end: str = "restarted") -> Process:
+def restart(grace: Nanos, begin: str = "restart") -> Process:
     """SIGTERM, and a start from what was persisted, after which the node serves."""
-    return Process(
-        begin,
-        begin,
-        end,
-        lambda node: Terminate(node, grace),
-        lambda node: Start(node, serves=True),
-        frozenset({Terminate, Start}),
-    )
+    return Process(begin, begin, partial(Terminate, grace=grace), partial(Start, serves=True))
 
 
 class Upgrade:
@@ -102,7 +95,6 @@ class Upgrade:
     It remembers who is upgraded, and who does not run because of it.
     """
 
-    fs = frozenset({"upgrade", "roll-back"})
     needs: frozenset[type] = frozenset({Change, Terminate, Start})
     asks: frozenset[str] = frozenset()
 
@@ -120,8 +112,8 @@ class Upgrade:
     def plan(self, op: Op, view: View, rng: Random) -> Acting:
         """Restart the targets under other options; or under the plan's."""
         if op.f == "upgrade":
-            nodes = target.nodes_of(op.value["targets"], view, rng)
-            self._why = "" if nodes else target.nobody(op.value["targets"])
+            nodes, nobody = target.aim(op, view, rng)
+            self._why = "" if nodes else nobody
             return self._restart(nodes, self._to)
         is_one = op.value.get("targets") == NEXT
         return self._restart(self.to_go_back[:1] if is_one else self.to_go_back, {})

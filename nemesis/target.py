@@ -1,9 +1,13 @@
-"""Whom a fault hits: a node, a list, a role or a count becomes names of nodes."""
+"""Whom a fault hits: a node, a list, a role or a count becomes names of nodes.
+
+A plan's `targets` are checked (`check`), one is drawn for each start (`draws`), and when the fault
+begins that one is turned into nodes (`aim`).
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import product
 from random import Random
 from typing import Any
@@ -12,9 +16,24 @@ from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLE
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.contracts.system import System
 from weaklink.harness.error import nearest
+from weaklink.harness.op import Op
 
 ALSO = {"primary": "leader", "master": "leader", "replica": "follower", "backup": "follower"}
 SINGLE = (*ROLES, "one")  # words for one node: twice they mean two
+
+
+def of(options: Mapping[str, Any]) -> Any:
+    """A fault's `targets`: by default one node, or the node where its moment comes."""
+    return options.get("targets", THAT_NODE if "when" in options else "one")
+
+
+def aim(
+    op: Op, view: View, rng: Random, is_fit: Callable[[NodeId], bool] | None = None
+) -> tuple[tuple[NodeId, ...], str]:
+    """The nodes that a start op hits now, and what to say if there are none. A count is drawn from
+    the nodes that are fit."""
+    fit = [*filter(is_fit, view.nodes)] if is_fit else None
+    return nodes_of(op.value["targets"], view, rng, fit), nobody(op.value["targets"])
 
 
 def check(targets: Any, further: Sequence[str] = (), *, grudges: bool = False) -> None:
@@ -92,6 +111,11 @@ def is_node(word: Any) -> bool:
     )
 
 
+def has_words(target: Any) -> bool:
+    """Whether a target is a list with a role or a count in it."""
+    return isinstance(target, list) and not all(map(is_node, target))
+
+
 def in_service(target: Any) -> tuple[str, Any]:
     """The service that a target is of, "" where none is named, and the target within it.
 
@@ -161,7 +185,7 @@ def alternatives(targets: Any) -> list[Any]:
 
 def first_node(options: Mapping[str, Any], system: System) -> NodeId:
     """The first node of the service that a fault aims at; "" where there is no such service."""
-    service, _ = in_service(alternatives(options.get("targets"))[0])
+    service, _ = in_service(alternatives(of(options))[0])
     nodes = getattr(system, "services", {}).get(service, ()) if service else system.nodes
     return next(iter(nodes), "")
 
@@ -211,19 +235,14 @@ def nodes_of(
     if is_node(target):
         return (target,)
     if target == "primaries":
-        return tuple(
-            node
-            for node in view.nodes
-            if node in view.up
-            and node in view.roles
-            and view.roles[node].name in ("leader", "head")
-        )
+        leading = {node for node, role in view.roles.items() if role.name in ("leader", "head")}
+        return tuple(node for node in view.nodes if node in leading & view.up)
     if target in ROLES:
         holders = _holders(target, view)
         return (rng.choice(holders),) if holders else ()
     pool = view.nodes if fit is None else tuple(node for node in view.nodes if node in fit)
     if target == EXPENDABLE:
-        out = {n for n in view.nodes if n not in view.up or n in view.paused | view.cut_off}
+        out = {n for n in view.nodes if not view.runs(n) or n in view.cut_off}
         if len(out) >= (len(view.nodes) - 1) // 2:
             pool = tuple(node for node in pool if node in out)
     count = min(_count(target, len(view.nodes)), len(pool))

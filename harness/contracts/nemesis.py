@@ -289,18 +289,17 @@ class View(Struct, frozen=True):
         return tuple(sorted(n for n, r in claims.items() if r.epoch == newest[r.group]))
 
 
-Plan = Sequence[Action] | Generator[Action, Outcome, None]
+Actions = Sequence[Action] | Generator[Action, Outcome, None]
 
 
 class Nemesis(Protocol):
     """One kind of fault, pure. One of links has `disturbs` too, which of DEEDS it does to them;
     what has none is taken to do them all."""
 
-    fs: frozenset[str]
     needs: frozenset[type]  # the Action types a driver must be able to do
     asks: frozenset[str]  # the operations that the system must support, for Administer
 
-    def plan(self, op: Op, view: View, rng: Random) -> Plan:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """The actions that carry out a nemesis op; empty when there is nothing to do. Where one
         depends on what became of another it is a generator, which is sent each one's outcome."""
         ...

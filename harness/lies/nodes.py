@@ -8,11 +8,11 @@ from typing import Any, cast
 
 from weaklink.harness.contracts.nemesis import (
     Action,
+    Actions,
     Crash,
     Kill,
     Nemesis,
     Outcome,
-    Plan as Acts,
     View,
     Wipe,
 )
@@ -64,7 +64,7 @@ class _Forgetting:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._inner, name)
 
-    def plan(self, op: Op, view: View, rng: Random) -> Acts:
+    def plan(self, op: Op, view: View, rng: Random) -> Actions:
         """What the nemesis plans, and the Wipe of each node that it kills."""
         planned = self._inner.plan(op, view, rng)
         self._wipes = ()

@@ -414,9 +414,7 @@ def _named(key: str, unnamed: Mapping[str, str] | None = None) -> Reader:
 
 def _nemesis(tree: Tree) -> tuple[Named, ...]:
     """A list of faults; one alone needs no list."""
-    single = not isinstance(tree.value, list)
-    entries = [tree] if single else tree.value
-    return tuple(_each({str(i): e for i, e in enumerate(entries)}, _named("fault")).values())
+    return _items(tree.value if isinstance(tree.value, list) else [tree], _named("fault"))
 
 
 def _names(tree: Tree) -> tuple[str, ...]:
@@ -424,7 +422,7 @@ def _names(tree: Tree) -> tuple[str, ...]:
         return (tree.value,)
     if not isinstance(tree.value, list):
         raise _Invalid(f"expected a list of names, got {kind(tree.value)}")
-    return tuple(_each({str(i): e for i, e in enumerate(tree.value)}, _text).values())
+    return _items(tree.value, _text)
 
 
 def _promises(tree: Tree) -> tuple[Mapping[str, Any], ...]:
@@ -439,7 +437,7 @@ def _mapping(inner: Reader, example: str) -> Reader:
     def read_mapping(tree: Tree) -> Mapping[str, Any]:
         if not isinstance(tree.value, dict):
             raise _Invalid(f"expected a mapping such as {example}, got {kind(tree.value)}")
-        return _each(tree.value, inner)
+        return _each(tree.value, lambda _: inner)
 
     return read_mapping
 
@@ -448,8 +446,7 @@ def _ops(tree: Tree) -> tuple[Listed, ...]:
     """Operations, each with its time; earliest first, however they are written."""
     if not isinstance(tree.value, list):
         raise _Invalid(f"expected a list of entries such as {_OP}, got {kind(tree.value)}")
-    ops = _each({str(i): e for i, e in enumerate(tree.value)}, _op).values()
-    return tuple(sorted(ops, key=lambda op: op.at))
+    return tuple(sorted(_items(tree.value, _op), key=lambda op: op.at))
 
 
 def _op(tree: Tree) -> Listed:
@@ -474,13 +471,7 @@ def _counts(kind_of: type[T], tree: Tree) -> T:
     known = [field.name for field in fields(kind_of)]
     if not isinstance(tree.value, dict):
         raise _Invalid(f"expected a mapping of {', '.join(known)}, got {kind(tree.value)}")
-    wrong = [
-        _Invalid(f"unknown key; {nearest(key, known)}", key, child.place)
-        for key, child in tree.value.items()
-        if key not in known
-    ]
-    good = {key: child for key, child in tree.value.items() if key in known}
-    return kind_of(**_each(good, _whole(0), wrong))
+    return kind_of(**_fields(tree, dict.fromkeys(known, _whole(0))))
 
 
 def _setting(tree: Tree) -> Value:
@@ -505,25 +496,18 @@ def _logs(tree: Tree) -> Logs:
 
 def _fields(tree: Tree, readers: Mapping[str, Reader]) -> dict[str, Any]:
     """Read each entry of a mapping with the reader for its key."""
-    values: dict[str, Any] = {}
-    problems: list[_Invalid] = []
-    for key, child in tree.value.items():
-        try:
-            if key not in readers:
-                raise _Invalid(f"unknown key; {nearest(key, set(readers))}")
-            values[key] = readers[key](child)
-        except (_Invalid, ExceptionGroup) as error:
-            problems += _inside(error, key, child)
-    if problems:
-        raise ExceptionGroup("mistakes", problems)
-    return values
+
+    def reader_of(key: str) -> Reader:
+        if key not in readers:
+            raise _Invalid(f"unknown key; {nearest(key, set(readers))}")
+        return readers[key]
+
+    return _each(tree.value, reader_of)
 
 
 def _patterns(tree: Tree) -> tuple[str, ...]:
     """Regular expressions; one alone needs no list."""
-    if not isinstance(tree.value, list):
-        return (_pattern(tree),)
-    return tuple(_each({str(i): e for i, e in enumerate(tree.value)}, _pattern).values())
+    return _items(tree.value, _pattern) if isinstance(tree.value, list) else (_pattern(tree),)
 
 
 def _pattern(tree: Tree) -> str:
@@ -563,19 +547,9 @@ def _costs(tree: Tree) -> Costs:
         "send": _mapping(_cost, example),
         "nodes": _mapping(_times, "{n2: 10x}"),
     }
-    values: dict[str, Any] = {"receive": {}}
-    problems: list[_Invalid] = []
-    for key, child in tree.value.items():
-        try:
-            if key in parts:
-                values[key] = parts[key](child)
-            else:
-                values["receive"][key] = _cost(child)
-        except (_Invalid, ExceptionGroup) as error:
-            problems += _inside(error, key, child)
-    if problems:
-        raise ExceptionGroup("mistakes", problems)
-    return Costs(**values)
+    values = _each(tree.value, lambda key: parts.get(key, _cost))
+    special = {key: values.pop(key) for key in parts if key in values}
+    return Costs(receive=values, **special)
 
 
 def _hosts(tree: Tree) -> str | tuple[str, ...]:
@@ -591,7 +565,7 @@ def _hosts(tree: Tree) -> str | tuple[str, ...]:
     if not isinstance(value, list) or not value:
         what = f"{', '.join(HOSTS)} or a list such as [{ADDRESS}]"
         raise _Invalid(f"expected {what}, got {kind(value)}")
-    return tuple(_each({str(i): one for i, one in enumerate(value)}, _address).values())
+    return _items(value, _address)
 
 
 def _address(tree: Tree) -> str:
@@ -602,19 +576,22 @@ def _address(tree: Tree) -> str:
         raise _Invalid(str(error)) from None
 
 
-def _each(
-    children: Mapping[str, Tree], inner: Reader, wrong: list[_Invalid] | None = None
-) -> dict[str, Any]:
-    """Read every entry; all that is wrong is raised together."""
-    values, problems = {}, list(wrong or ())
+def _each(children: Mapping[str, Tree], reader_of: Callable[[str], Reader]) -> dict[str, Any]:
+    """Read every entry by the reader for its key; all that is wrong is raised together."""
+    values, problems = {}, []
     for key, child in children.items():
         try:
-            values[key] = inner(child)
+            values[key] = reader_of(key)(child)
         except (_Invalid, ExceptionGroup) as error:
             problems += _inside(error, key, child)
     if problems:
         raise ExceptionGroup("mistakes", problems)
     return values
+
+
+def _items(entries: Sequence[Tree], inner: Reader) -> tuple[Any, ...]:
+    """Read every entry of a list."""
+    return tuple(_each({str(i): one for i, one in enumerate(entries)}, lambda _: inner).values())
 
 
 def _inside(error: Exception, key: str, child: Tree) -> list[_Invalid]:

@@ -83,7 +83,6 @@ class _Verbatim:
     """A nemesis whose ops carry their actions, and whose completions carry view and outcomes; as
     pickles, since a driver may have it in another process."""
 
-    fs = frozenset({"act"})
     asks: frozenset[str] = frozenset()
 
     def __init__(self, needs: frozenset[type]) -> None:

@@ -194,13 +194,16 @@ def test_same_seeds_make_the_same_faults(entries, seed):
 
 
 def test_every_fault_is_of_a_kind_that_pictures_know():
-    assert all(kind_of(f) for fault in REGISTRY for f in package(fault).nemesis.fs)
+    for fault in REGISTRY:
+        made = package(fault)
+        begin = play(gen.nemesis(gen.limit(1, made.generator)), 1)[0]
+        kind = kind_of(begin.f)
+        assert kind and begin.f in kind.starts and made.final_generator.f in kind.ends, fault
 
 
 def test_composition_needs_what_its_parts_need():
     whole = compose([package("kill"), package("partition")])
     assert whole.nemesis.needs == package("kill").nemesis.needs | package("partition").nemesis.needs
-    assert whole.nemesis.fs == {"kill", "start", "start-partition", "stop-partition"}
 
 
 def test_no_package_at_all_is_fine():

@@ -40,7 +40,6 @@ NAMED = frozenset({Kill, Pause, Cut, Shape, Start, Resume, Mend})
 class Weather:
     """A nemesis whose "storm" does anything at random and whose "calm" heals all."""
 
-    fs = frozenset({"storm", "calm"})
     needs = NAMED
 
     def __init__(self, kinds: Sequence[str | Kind]) -> None:
