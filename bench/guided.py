@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from weaklink.bugs import hunts
 from weaklink.harness import build
 from weaklink.harness.commands import load
+from weaklink.harness.exit_code import EXIT_WRONG
 from weaklink.harness.explore import drawn, promising
-from weaklink.harness.outcome import EXIT_WRONG
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.run import run_plan
 from weaklink.harness.situations import Situation

@@ -32,9 +32,9 @@ from msgspec.structs import astuple
 
 from weaklink.harness.build import load_plan
 from weaklink.harness.commands.attempt import attempt
+from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.explore import drawn
 from weaklink.harness.live.hosts.unpack import cache
-from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN
 
 ROOT = Path(__file__).resolve().parents[1]
 RECORD = ROOT / "bench" / "mended.tsv"

@@ -29,7 +29,7 @@ from weaklink.bugs import command, hunts
 from weaklink.harness import build
 from weaklink.harness.clock import duration
 from weaklink.harness.commands import shrink
-from weaklink.harness.outcome import EXIT_WRONG, OUTCOMES
+from weaklink.harness.exit_code import EXIT_WORDS, EXIT_WRONG
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.run import run_plan
 from weaklink.harness.shrink import explicit
@@ -91,7 +91,7 @@ def measure(plan: Plan, budget: str, results: Path) -> tuple[Row, str, Plan]:
         plan, after = small.plan, size(small.plan, small.outcome.folder)
     sound = replace(plan, system=build._sound(plan.system), workload=build._sound(plan.workload))
     correct = run_plan(sound, results=None, started=datetime.now().astimezone())
-    return Row(*before, *after, round(seconds, 1)), OUTCOMES[correct.exit], plan
+    return Row(*before, *after, round(seconds, 1)), EXIT_WORDS[correct.exit], plan
 
 
 def main() -> int:
@@ -113,7 +113,7 @@ def main() -> int:
             continue
         row, correct, small = measure(plan, given.budget, given.results)
         rows.append(row)
-        accused += correct == OUTCOMES[EXIT_WRONG]
+        accused += correct == EXIT_WORDS[EXIT_WRONG]
         print(LINE.format(name, *row, f"{correct}; {small.path or 'no smaller plan'}"), flush=True)
     if not rows:
         sys.exit("no failure to shrink")

@@ -6,7 +6,7 @@ A plan is validated by building it. `_parts` builds each part once and notes eve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -441,44 +441,34 @@ def no_nemesis(disturbs: frozenset[str] = frozenset()) -> Nemesis:
 
 
 def variants(name: str) -> Mapping[str, Variant]:
-    """The planted variants of a system, those of all its rooms; empty where it has none. Raises
-    UserError without a checkout, as `recipe_variants` does."""
+    """The planted variants of a system; empty where it has none."""
     from weaklink.systems import BUGS
 
-    planted: dict[str, Variant] = {}
-    for module in BUGS.get(name, ()):
-        planted.update(of_checkout(module, f"system {name!r}: bug: ").VARIANTS)
-    return planted
+    return _variants_in(BUGS.get(name, ()), f"system {name!r}: bug: ")
 
 
-def recipe_variants() -> Mapping[str, Variant]:
-    """The planted variants of all workloads: the recipes' own mistakes."""
+def recipe_variants(name: str = "") -> Mapping[str, Variant]:
+    """The planted variants of a workload, or without a name those of all workloads."""
     from weaklink.workloads import BUGS
 
-    planted: dict[str, Variant] = {}
-    for module in dict.fromkeys(BUGS.values()):
-        planted.update(of_checkout(module).VARIANTS)
-    return planted
+    modules = {module: None for of, module in BUGS.items() if name in ("", of)}
+    return _variants_in(modules, name and f"workload {name!r}: bug: ")
+
+
+def _variants_in(modules: Iterable[str], whose: str) -> dict[str, Variant]:
+    """Raises UserError without a checkout."""
+    return {n: it for module in modules for n, it in of_checkout(module, whose).VARIANTS.items()}
 
 
 def planted_in(plan: Plan) -> dict[str, Variant]:
     """The variants that a plan plants in its system and its workload, by name; names that are not
     known, which without a checkout none is, are left out."""
     planted: dict[str, Variant] = {}
-    for side, known in ((plan.system, variants), (plan.workload, _workload_variants)):
+    for side, known in ((plan.system, variants), (plan.workload, recipe_variants)):
         with suppress(UserError):
             if "bug" in side.options and (named := known(side.name).get(str(side.options["bug"]))):
                 planted[str(side.options["bug"])] = named
     return planted
-
-
-def _workload_variants(name: str) -> Mapping[str, Variant]:
-    from weaklink.workloads import BUGS
-
-    if name not in BUGS:
-        return {}
-    known: Mapping[str, Variant] = of_checkout(BUGS[name], f"workload {name!r}: bug: ").VARIANTS
-    return known
 
 
 def _variant(whose: str, name: Any, known: Mapping[str, Variant]) -> Variant:
@@ -510,7 +500,7 @@ def workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
             return built
     except (TypeError, ValueError) as error:
         raise UserError(f"workload {name!r}: {error}") from error
-    bugs = _workload_variants(name)
+    bugs = recipe_variants(name)
     whose = f"workload {name!r}"
     is_known = isinstance(bug, str) and bug in bugs
     variant = _variant(whose, bug, bugs if is_known else _fitting(bugs, built) or bugs)

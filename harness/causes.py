@@ -15,9 +15,9 @@ from msgspec import Struct
 from weaklink.harness import nights
 from weaklink.harness.assertion import unseen
 from weaklink.harness.error import UserError
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.nights import Kept, Seen, Tally
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.report.words import clean, several
 from weaklink.harness.store import BRIEF, decoded, first_picture
 

@@ -1,9 +1,4 @@
-"""The `weaklink` command: its options, and the exit code of whatever happens.
-
-0 every check came out as the plan expects; 1 some check did not; 2 some verdict is unknown;
-254 invalid arguments, plan or history; 255 the harness itself broke; 130 stopped by the user
-(Ctrl-C or SIGTERM), as shells have it, since a run that was stopped says none of the others; 141
-nobody reads its output any more.
+"""The `weaklink` command: its options, and the exit code of whatever happens (exit_code.py).
 
 Imports are inside the commands, so that `weaklink --help` is quick.
 """
@@ -23,8 +18,8 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from weaklink.harness import hash_seed
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD, EXIT_USAGE
 
-EXIT_USAGE, EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD = 254, 255, 130, 141
 # Errors that are no bug of ours.
 OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # Commands that may simulate code of the user's own.
@@ -43,6 +38,7 @@ app = typer.Typer(
 Plans = Annotated[
     list[str], typer.Argument(metavar="PLAN...", help="files, folders, or names of plans")
 ]
+Run = Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")]
 Driver = Annotated[
     str | None, typer.Option(help="sim (simulated) or live (real processes)", metavar="sim|live")
 ]
@@ -311,13 +307,11 @@ def check(
 
 
 @app.command()
-def report(
-    run: Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")],
-) -> int:
+def report(run: Run) -> int:
     """Draw a run's report again from its history."""
-    from weaklink.harness.commands import again
+    from weaklink.harness.commands import report as commands
 
-    return again.redraw(run)
+    return commands.redraw(run)
 
 
 @app.command()
@@ -346,7 +340,7 @@ def validate(plans: Plans, driver: Driver = None, set_: Sets = None) -> int:
 
 @app.command()
 def shrink(
-    run: Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")],
+    run: Run,
     budget: Annotated[str, typer.Option(help="how long to go on, such as 60s")] = "60s",
     results: Results = Path("results"),
 ) -> int:
@@ -358,7 +352,7 @@ def shrink(
 
 @app.command()
 def replay(
-    run: Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")],
+    run: Run,
     results: Annotated[
         Path | None,
         typer.Option(

@@ -18,7 +18,6 @@ KILL = "kill"
 REIGN = "epoch"  # the kind of a band that is no fault: who led, or was where in a chain
 LEADING = ("leader", "head", "tail")  # roles that are named in it
 OF_NODES = frozenset({*LEADING, "middle", "follower", "candidate", "spare"})  # not of managers
-OTHER_COLOUR = "#D5D9DE"  # of a kind of fault that we do not know
 
 
 class Event(Struct, frozen=True):
@@ -63,11 +62,6 @@ class FaultInterval(Struct, frozen=True):
         """The fault's kind, or the op that began it where a kind has several: "slow-disk"."""
         kind = next((kind for kind in KINDS if kind.name == self.kind), None)
         return self.f if self.f and kind is not None and len(kind.starts) > 1 else self.kind
-
-    @property
-    def colour(self) -> str:
-        """The colour of the fault's kind; grey for a kind that is not known."""
-        return next((kind.colour for kind in KINDS if kind.name == self.kind), OTHER_COLOUR)
 
 
 def events(history: History) -> list[Event]:

@@ -15,6 +15,7 @@ from typing import Any
 from weaklink.harness.build import load_plan, simulates_own_code, system_of
 from weaklink.harness.clock import moment
 from weaklink.harness.commands import load
+from weaklink.harness.commands.again import run_command
 from weaklink.harness.commands.attempt import apart, with_rights
 from weaklink.harness.error import UserError
 from weaklink.harness.hash_seed import is_fixed
@@ -54,7 +55,7 @@ def carried_out(
     """What came of a plan, and the plan as it was run."""
     loaded = load_plan(plan if isinstance(plan, Mapping) else _file(plan), changes, to_run=True)
     flags = load.Flags(sets=changes, results=results)
-    command = load.again(loaded, flags) if loaded.path else _this_program()
+    command = run_command(loaded, flags) if loaded.path else _this_program()
     # What a plan in code names belongs to this process, and may hold what a test has put there.
     may_move = loaded.path and not loaded.system.name.startswith("__main__:")
     moves = may_move and not is_fixed() and simulates_own_code(loaded, system_of(loaded))

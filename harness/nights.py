@@ -20,7 +20,8 @@ from msgspec.structs import astuple, replace
 
 from weaklink.harness.assertion import Reached, add
 from weaklink.harness.error import UserError
-from weaklink.harness.outcome import EXIT_OK, Judged, RunResult, headline
+from weaklink.harness.exit_code import EXIT_OK
+from weaklink.harness.outcome import Judged, RunResult, headline
 from weaklink.harness.store import HISTORY, PLAN, RESULTS, decoded
 
 NIGHTS = "nights"  # the folder of tallies

@@ -1,5 +1,4 @@
-"""What came of a run: each verdict beside what its plan expects, the exit code, and what a failure
-is called."""
+"""What came of a run: each verdict beside what its plan expects, and what a failure is called."""
 
 from __future__ import annotations
 
@@ -7,27 +6,17 @@ import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.assertion import Reached
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Quote, Result
+from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.reason import LOOKED_AT, reason
 from weaklink.harness.situations import Situation
 
-EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_USAGE, EXIT_BROKEN = 0, 1, 2, 254, 255
-OUTCOMES = {  # of runs, in words
-    EXIT_OK: "as expected",
-    EXIT_WRONG: "not as expected",
-    EXIT_UNKNOWN: "unknown",
-    EXIT_BROKEN: "broke off",
-}
-
 _LOG = "; last lines of "  # as a message on a node ends
-_WITHIN = (EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, EXIT_BROKEN)  # worst last
-_ACROSS = (EXIT_OK, EXIT_WRONG, EXIT_UNKNOWN, EXIT_USAGE, EXIT_BROKEN)
-
 FIXED = frozenset({"faults"})  # checkers whose expectation no plan can change
 OF_THE_END = frozenset({"convergence", "availability"})  # checkers of runs that went on to theirs
 _OF_THE_CODE = ("invariants", "nodes")  # checkers whose causes are in the words of the system
@@ -100,27 +89,6 @@ def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
     return Judged(
         result.verdict, wanted, result.cause, result.data, sentences, attempts, said, result.quotes
     )
-
-
-def worst_within(exits: Sequence[int]) -> int:
-    """One run's exit code from its checkers': 255 > 1 > 2 > 0."""
-    return max(exits, key=_WITHIN.index, default=EXIT_OK)
-
-
-def worst_across(exits: Sequence[int]) -> int:
-    """Several runs' exit code: 255 > 254 > 2 > 1 > 0, as Jepsen's test-all has it."""
-    return max(exits, key=_ACROSS.index, default=EXIT_OK)
-
-
-class Judgement(Protocol):
-    """A checker's verdict beside what was expected, as notes need it."""
-
-    @property
-    def verdict(self) -> str: ...
-    @property
-    def expected(self) -> str: ...
-    @property
-    def cause(self) -> str | None: ...
 
 
 def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:

@@ -28,14 +28,13 @@ from weaklink.harness.contracts.database import foreign
 from weaklink.harness.contracts.driver import Ending, Status
 from weaklink.harness.dead_end import DeadEnd
 from weaklink.harness.error import UserError
+from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN, worst_within
 from weaklink.harness.history import History
 from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.listener import Listener, logged
 from weaklink.harness.op import Op
 from weaklink.harness.outcome import (
-    EXIT_OK,
-    EXIT_UNKNOWN,
     OF_THE_END,
     Judged,
     RunResult,
@@ -43,7 +42,6 @@ from weaklink.harness.outcome import (
     each_once,
     headline,
     judge,
-    worst_within,
     wrongs,
 )
 from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
@@ -441,8 +439,6 @@ def _draw(folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunRe
             ran.history,
             results,
             judged=outcome.results,
-            seed=outcome.seed,
-            driver=outcome.driver,
             duration=outcome.duration_s,
             command=outcome.command,
             told=outcome.notes,

@@ -16,13 +16,14 @@ from weaklink.bugs import hunts
 from weaklink.bugs.hunts import Ledger, Tally
 from weaklink.harness import build
 from weaklink.harness.commands import load
+from weaklink.harness.commands.again import program
 from weaklink.harness.commands.crew import carry_out
 from weaklink.harness.commands.load import Flags
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, Variant
 from weaklink.harness.error import UserError, WorldError, nearest
+from weaklink.harness.exit_code import EXIT_OK, EXIT_WRONG
 from weaklink.harness.explore import promising
-from weaklink.harness.outcome import EXIT_OK, EXIT_WRONG
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.store import ask_inside
 from weaklink.systems import BUGS as SYSTEM_BUGS
@@ -148,10 +149,10 @@ def _to_see(
         changes |= {"options.invariants": "false"} if from_outside else {}
         sets = " ".join(f"--set {key}={value}" for key, value in changes.items())
         if not explored:
-            yield f"{load.program()} run {first.plan} {sets} --seed {first.seed}"
+            yield f"{program()} run {first.plan} {sets} --seed {first.seed}"
         elif bug.field == "system" and not bug.variant.options:
             how = f"--driver sim --budget 0s {sets} --seed {first.seed}"
-            yield f"{load.program()} explore {explored} {how}"
+            yield f"{program()} explore {explored} {how}"
 
 
 class Job(Struct, frozen=True):

@@ -14,7 +14,7 @@ import msgspec
 from weaklink.harness.commands.crew import carry_out
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import UserError
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
 from weaklink.harness.progress import counted
 from weaklink.harness.store import ask_inside, write_whole
 from weaklink.papers import page

@@ -1,164 +1,57 @@
-"""`weaklink report` and `weaklink check RUN`: a kept run is judged and drawn again, not run."""
+"""The commands that are printed for running something again."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+import shlex
+import shutil
+import sys
 from pathlib import Path
 
-from msgspec import Struct
-
-from weaklink.harness.build import system_name
-from weaklink.harness.clock import Nanos, show
-from weaklink.harness.commands import load, words
-from weaklink.harness.commands.run import plain_verdicts, write_index
-from weaklink.harness.commands.terminal import say, say_json
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
-from weaklink.harness.error import PlanError, UserError
-from weaklink.harness.outcome import EXIT_BROKEN, Judged, headline, judge, worst_within
-from weaklink.harness.report.gallery import ANOMALIES, DRAWN
-from weaklink.harness.report.words import clean
-from weaklink.harness.run import check_all, of_a_part
-from weaklink.harness.store import StoredRun, ask_inside, load_run
+from weaklink.harness.commands.load import Flags
+from weaklink.harness.plan.model import Plan
+from weaklink.harness.plan.tree import names
 
 
-class Again(Struct, frozen=True):
-    """A kept run with its checks made again; `notes` say what could not be."""
-
-    run: StoredRun
-    results: Mapping[str, Result]
-    judged: Mapping[str, Judged]
-    notes: tuple[str, ...] = ()
-
-
-def redraw(name: str) -> int:
-    """Draw a run's report and pictures again, also one that was cut short; its exit code is 0 once
-    it is drawn, whatever the verdicts are."""
-    from weaklink.harness import report
-
-    folder = load.run_folder(name)
-    _ask_to_write(folder)
-    again = judge_again(folder, None)
-    stored = again.run.results
-    plan = again.run.plan
-    told = [str(note) for note in stored.get("notes") or ()]
-    notes = report.draw(
-        folder,
-        plan,
-        again.run.history,
-        again.results,
-        judged=again.judged,
-        seed=plan.seed,
-        driver=plan.driver,
-        duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
-        warning="; ".join(again.notes),
-        told=told,
-        broke=told[0] if told and stored.get("exit") == EXIT_BROKEN else "",
-        command=load.replay(folder),  # not what is kept: who made the folder would choose it
-    )
-    for note in dict.fromkeys((*again.notes, *notes)):
-        say(f"note: {note}")
-    if load.is_in_results(folder):
-        write_index(folder.resolve().parent.parent)
-    say(f"{folder / 'report.html'}")
-    return 0
+def run_command(plan: Plan, flags: Flags) -> str:
+    """The command that runs this plan again, with the same seed and nothing left to defaults that
+    the user had changed."""
+    words: list[str] = [program(), "run", str(plan.path), "--driver", plan.driver]
+    if flags.explored and plan.path is None:
+        words = [program(), "explore", *flags.explored, "--driver", plan.driver, "--budget", "0s"]
+    words += ["--seed", str(plan.seed)]
+    if plan.test_count > 1 or flags.test_count is not None:  # the file may say so, too
+        words += ["--test-count", "1"]
+    if flags.hosts is not None:
+        words += ["--hosts", flags.hosts]
+    if flags.time_limit is not None:
+        words += ["--time-limit", flags.time_limit]
+    for change in flags.sets:
+        if not change.startswith("test_count="):
+            words += ["--set", change]
+    if flags.results != Path("results"):
+        words += ["--results", str(flags.results)]
+    return shlex.join([*_given(plan), *words])
 
 
-def _ask_to_write(folder: Path) -> None:
-    """Raise UserError where the report's page cannot be written, or a picture would be written
-    outside the folder."""
-    drawn = [path for path in folder.iterdir() if path.suffix in DRAWN or path.name == ANOMALIES]
-    ask_inside(folder, *drawn)
-    page = folder / "report.html"
-    is_new = not page.exists()
-    try:
-        page.open("a").close()
-        if is_new:
-            page.unlink()
-    except OSError as error:
-        what = error.strerror or str(error)
-        raise UserError(f"{folder}: the report cannot be written: {what}") from error
+def replay_command(folder: Path, plan: Plan | None = None) -> str:
+    """The command that runs a kept run again; its `plan` is one that was run here, not read from a
+    folder that may be a stranger's."""
+    return shlex.join([*(_given(plan) if plan else ()), program(), "replay", str(folder)])
 
 
-def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
-    """Judge a kept run by its own plan, print each check's verdict, and return the exit code."""
-    folder = load.run_folder(name)
-    again = judge_again(folder, time_limit)
-    if not again.judged:
-        raise UserError(f"{folder}: {'; '.join(again.notes)}; judge it with --model")
-    code = worst_within([judgement.exit for judgement in again.judged.values()])
-    if json:
-        say_json(_plain(folder, again, code))
-        return code
-    summary = words.verdicts(system_name(again.run.plan), again.judged, code)
-    said = clean(headline(again.judged))
-    say(f"{folder}: {said}\n  {summary}" if said else f"{folder}: {summary}")
-    for text in words.reasons(again.judged):
-        say(f"  {text}")
-    for note in again.notes:
-        say(f"  note: {note}")
-    return code
+def _given(plan: Plan) -> list[str]:
+    """The variables that the system has from the environment, without their values, which may be
+    secrets: `BUG=... weaklink run`."""
+    return [f"{name}=..." for name in names(plan.variables.values()) if name in os.environ]
 
 
-def _plain(folder: Path, again: Again, code: int) -> dict[str, object]:
-    plan = again.run.plan
-    return {
-        "plan": plan.name,
-        "seed": plan.seed,
-        "driver": plan.driver,
-        "folder": str(folder),
-        "results": plain_verdicts(again.judged),
-        "exit": code,
-    }
-
-
-def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
-    """The run's checks made again from what it kept. What only the run itself could see (the
-    invariants) is taken from its results.json.
-
-    A run whose system or checkers are gone has no checks, and a note that says so.
-    """
-    from weaklink.checker.run import said
-    from weaklink.harness import build
-
-    run = load_run(folder)
-    ended = _ended(run)
-    try:
-        checkers = build.checkers_again(run.plan, run.history)
-    except PlanError as error:
-        gone = f"its checks cannot be made again: {error.mistakes[0]}"
-        return Again(run, {}, {}, (*ended, gone))
-    before = run.results.get("results", {})
-    verdicts = {name: one["verdict"] for name, one in before.items()}
-    is_broken = verdicts.get("invariants") == INVALID  # which ended the run
-    if run.results.get("stopped") or is_broken or verdicts.get("nodes") == UNKNOWN:
-        checkers = of_a_part(checkers)
-    checkers = {  # older runs do not mark epochs that are no terms
-        name: checker
-        for name, checker in said.beside(checkers, run.history).items()
-        if name in checkers or name in before or not before
-    }
-    results = check_all(checkers, run.history, time_limit)
-    for name, stored in before.items():
-        if name not in results and stored.get("verdict") in (VALID, INVALID, UNKNOWN):
-            results[name] = Result(
-                stored["verdict"],
-                stored.get("cause"),
-                stored.get("data") or {},
-                headline=str(stored.get("headline") or ""),
-            )
-    if "convergence" not in results and not run.history.dumps:
-        ended += ("convergence is not judged: nothing is kept of what the nodes held",)
-    expect = run.plan.expect
-    judged = {name: judge(name, result, expect) for name, result in results.items()}
-    return Again(run, results, judged, ended)
-
-
-def _ended(run: StoredRun) -> tuple[str, ...]:
-    """Notes on a run that did not end as planned: its verdicts are of a part."""
-    if not run.results:
-        until = show(run.history.end)
-        return (f"this run has not ended: what it recorded until {until} is judged",)
-    if run.results.get("exit") == EXIT_BROKEN:
-        notes = [str(note).splitlines()[0] for note in run.results.get("notes", ()) if note]
-        return (": ".join(["this run broke off", *notes[:1]]),)
-    return ()
+def program() -> str:
+    """What to type for this program: its name where the shell finds it, else its path from here
+    where it is below (.venv/bin/weaklink), so that a command we print can be pasted."""
+    called = Path(sys.argv[0])
+    installed = os.path.realpath(shutil.which("weaklink") or "")
+    if called.name != "weaklink" or os.path.realpath(called) == installed:
+        return "weaklink"
+    path, here = called.absolute(), Path.cwd()
+    return str(path.relative_to(here) if path.is_relative_to(here) else path)

@@ -19,9 +19,10 @@ from weaklink.harness.commands.crew import carry_out, cores
 from weaklink.harness.commands.terminal import one_line, write_traceback
 from weaklink.harness.doctor import pip
 from weaklink.harness.error import HistoryError, UserError, WeaklinkError, WorldError
+from weaklink.harness.exit_code import EXIT_BROKEN
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.live.hosts import unshare
-from weaklink.harness.outcome import EXIT_BROKEN, RunResult, unfinished
+from weaklink.harness.outcome import RunResult, unfinished
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.reason import reason
 from weaklink.harness.run import run_plan

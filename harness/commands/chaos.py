@@ -18,6 +18,7 @@ from weaklink.harness import build, nights
 from weaklink.harness.causes import morning
 from weaklink.harness.clock import SECOND, Nanos, show
 from weaklink.harness.commands import failures, junit, load, words
+from weaklink.harness.commands.again import program, run_command
 from weaklink.harness.commands.attempt import Hands, attempt, outcome_of, patience
 from weaklink.harness.commands.failures import FailedRuns, Saved
 from weaklink.harness.commands.load import Flags
@@ -28,17 +29,10 @@ from weaklink.harness.contracts.checker import UNKNOWN, Result
 from weaklink.harness.contracts.database import foreign
 from weaklink.harness.dead_end import NEVER_WORKED
 from weaklink.harness.error import UserError, WeaklinkError
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_UNKNOWN, EXIT_WRONG, worst_across
 from weaklink.harness.explore import ROUNDS, drawn, drawn_settings, drawn_values, promising
 from weaklink.harness.explore.faults import unpromised
-from weaklink.harness.outcome import (
-    EXIT_BROKEN,
-    EXIT_UNKNOWN,
-    EXIT_WRONG,
-    RunResult,
-    gist,
-    judge,
-    worst_across,
-)
+from weaklink.harness.outcome import RunResult, gist, judge
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.progress import LINE_EVERY
 from weaklink.harness.report.words import clean, several
@@ -236,7 +230,7 @@ class _Campaign:
             unsaved = None if self._tally_file.is_file() else self._tally
             if unsaved:
                 say(f"{self._tally_file} cannot be written: these runs are not counted", err=True)
-            summary = morning(self._flags.results, load.program(), unsaved)
+            summary = morning(self._flags.results, program(), unsaved)
             paragraphs = failures.told(summary, self._failed, self._tally.retried)
             paragraphs += self._undecided()
             paragraphs += _met(self._situations, len(self._outcomes))
@@ -304,7 +298,7 @@ class _Campaign:
                 yield self._to_run(next(fresh), self._flags)
 
     def _to_run(self, plan: Plan, flags: Flags) -> Run:
-        piece = Run(plan, load.again(plan, flags), frozenset(self._failed))
+        piece = Run(plan, run_command(plan, flags), frozenset(self._failed))
         self._under_way[piece.command] = piece
         return piece
 

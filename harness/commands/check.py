@@ -28,9 +28,9 @@ from weaklink.harness.contracts.checker import (
     quoted,
 )
 from weaklink.harness.error import HistoryError, UserError
+from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRONG, worst_across
 from weaklink.harness.history import History
 from weaklink.harness.op import OK
-from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_WRONG, worst_across
 from weaklink.harness.own_module import own
 from weaklink.harness.readers.etcd import is_report, opened
 from weaklink.harness.readers.names import Names
@@ -248,7 +248,7 @@ def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, j
     """Judge kept runs by their own plans, and etcd's reports by etcd's promises; the exit code over
     all. Raises UserError for what is neither: a history alone needs a model."""
     from weaklink.checker.models import MODELS
-    from weaklink.harness.commands.again import check_run
+    from weaklink.harness.commands.report import check_run
 
     known = ", ".join([*MODELS, ZOOKEEPER, STALENESS, *workloads()])
     for name in names:

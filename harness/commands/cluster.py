@@ -33,6 +33,7 @@ from distributed.scheduler import KilledWorker
 from msgspec.structs import replace
 
 from weaklink.harness.commands import load
+from weaklink.harness.commands.again import program
 from weaklink.harness.commands.away import Errand, Files, read, write
 from weaklink.harness.commands.crew import FOREVER, STOPPING
 from weaklink.harness.commands.terminal import say
@@ -147,7 +148,7 @@ def unlike(here: Mapping[str, str | None], there: Mapping[str, str | None]) -> l
 def _packed(do: Callable[[Any], Any], piece: Any) -> bytes:
     folder = getattr(piece, "folder", None)
     out = BytesIO()
-    errand = Errand(do, piece, os.getcwd(), load.program(), read(folder) if folder else {})
+    errand = Errand(do, piece, os.getcwd(), program(), read(folder) if folder else {})
     first = _Pickler(BytesIO())
     first.dump(errand)
     _Pickler(out).dump(replace(errand, own=first.folders) if folder or first.programs else errand)

@@ -11,11 +11,11 @@ from weaklink.harness import doctor as meaning
 from weaklink.harness.commands import load
 from weaklink.harness.commands.terminal import say, say_json
 from weaklink.harness.error import WorldError
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK
 from weaklink.harness.live.hosts.local import Reaper
 from weaklink.harness.live.hosts.probe import probe
 from weaklink.harness.live.hosts.ssh import SshHosts
 from weaklink.harness.live.process import fresh_loop
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK
 from weaklink.harness.remote import Access
 
 HERE = "this machine"

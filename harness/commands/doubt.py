@@ -14,22 +14,18 @@ from msgspec.structs import replace
 from weaklink.harness import build
 from weaklink.harness.clock import SECOND
 from weaklink.harness.commands import load
+from weaklink.harness.commands.again import run_command
 from weaklink.harness.commands.attempt import HERE, Hands, attempt, outcome_of, patience
 from weaklink.harness.commands.load import Flags
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.checker import VALID
 from weaklink.harness.contracts.system import plain
 from weaklink.harness.error import UserError, WorldError
+from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, worst_across
 from weaklink.harness.lies import LIES
 from weaklink.harness.lies.legal import why_legal
 from weaklink.harness.lies.operations import asking
-from weaklink.harness.outcome import (
-    EXIT_OK,
-    EXIT_UNKNOWN,
-    EXIT_WRONG,
-    RunResult,
-    worst_across,
-)
+from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.progress import counted
 from weaklink.harness.report.words import several
@@ -133,7 +129,7 @@ class _Doubt:
         sound = self._sound(plans)
         if not sound:
             what = f"it does not come out as expected even where nobody lies: {self._trouble}"
-            raise UserError(f"{what}\n{load.again(self._plan, self._flags)}")
+            raise UserError(f"{what}\n{run_command(self._plan, self._flags)}")
         if len(sound) < seeds:
             left = several(seeds - len(sound), "seed")
             say(f"  ({left} left out, which failed without a lie: {self._trouble})")
@@ -243,7 +239,7 @@ def _do(flags: Flags, piece: Piece) -> Heard:
         known = getattr(plain(build.system_of(plan)), "reads", ())
         own = asking(plan.workload.options.get("operations", {}))
         lie = LIES[piece.lie](plan, own.union(known))
-    command = load.again(plan, flags)
+    command = run_command(plan, flags)
     run = attempt(plan, results=flags.results, command=command, keep="nothing", lie=lie)
     return Heard(lie.told if lie else "", replace(run, situations=frozenset()))
 

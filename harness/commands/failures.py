@@ -27,8 +27,9 @@ from weaklink.harness.causes import (
 from weaklink.harness.commands.shrink import Smaller
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import PlanError, UserError
+from weaklink.harness.exit_code import EXIT_UNKNOWN
 from weaklink.harness.explore.changes import VARIED, takes_any_nodes
-from weaklink.harness.outcome import EXIT_UNKNOWN, RunResult
+from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.store import PLAN, SHRUNK, ask_inside, decoded, delete, write_json
 

@@ -18,8 +18,8 @@ from weaklink.harness.commands import failures
 from weaklink.harness.commands.run import write_index
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import UserError, WorldError
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
 from weaklink.harness.nights import PAUSE
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
 from weaklink.harness.report import github as text
 from weaklink.harness.report.github import Links
 from weaklink.harness.store import ask_inside, contents

@@ -8,7 +8,8 @@ from pathlib import Path
 from xml.etree import ElementTree as xml
 
 from weaklink.harness.error import UserError
-from weaklink.harness.outcome import EXIT_OK, EXIT_WRONG, OUTCOMES, RunResult
+from weaklink.harness.exit_code import EXIT_OK, EXIT_WORDS, EXIT_WRONG
+from weaklink.harness.outcome import RunResult
 from weaklink.harness.report.notes import cause_in, first_things_first
 
 # What XML 1.0 cannot hold, even escaped.
@@ -63,7 +64,7 @@ def _case(run: RunResult, excused: Collection[int]) -> xml.Element:
         tag = "skipped"
     reasons = _reasons(run)
     message = run.headline or run.failure
-    problem = xml.SubElement(case, tag, type=OUTCOMES[run.exit], message=_fit(message))
+    problem = xml.SubElement(case, tag, type=EXIT_WORDS[run.exit], message=_fit(message))
     lines = [
         *reasons,
         f"failure: {run.failure}",

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from weaklink.harness import doctor
 from weaklink.harness.commands import load, run
+from weaklink.harness.commands.again import program
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import UserError, WorldError, nearest
 from weaklink.harness.live.hosts.probe import probe
@@ -66,7 +67,7 @@ def _list(plans: Mapping[str, Plan]) -> None:
         say(f"{'no ' if cures else 'yes'}  {stem:<{wide}}  {clean(plan.title)}")
         for cure in cures:
             say(f"{'':{wide + 7}}takes: {cure}")
-    say(f"`{load.program()} known NAME` runs one, and installs what it takes; yes: all is here")
+    say(f"`{program()} known NAME` runs one, and installs what it takes; yes: all is here")
 
 
 def _able() -> Mapping[str, doctor.Row]:

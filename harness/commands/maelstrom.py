@@ -16,8 +16,9 @@ from msgspec.structs import fields, replace
 from weaklink.harness import build
 from weaklink.harness.clock import SECOND, typed
 from weaklink.harness.commands import load, run
+from weaklink.harness.commands.again import program
 from weaklink.harness.error import PlanError, nearest
-from weaklink.harness.outcome import worst_across
+from weaklink.harness.exit_code import worst_across
 from weaklink.harness.plan.model import Named, Plan, Require
 from weaklink.workloads.maelstrom import MAELSTROM, options_of
 
@@ -168,7 +169,7 @@ def _flag(field: str) -> str:
 
 def command(flags: Flags) -> str:
     """What to type for these flags."""
-    words = [load.program(), "maelstrom", "test"]
+    words = [program(), "maelstrom", "test"]
     for field in fields(Flags):
         value = getattr(flags, field.name)
         if field.name == "args" or (value == field.default and field.name != "seed"):

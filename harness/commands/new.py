@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from weaklink.harness import build
 from weaklink.harness.commands import doubt, load, run
-from weaklink.harness.commands.load import program
+from weaklink.harness.commands.again import program
 from weaklink.harness.commands.manual import forms_of_peers, lines_about, manual, takes_port
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.driver import Setup, SystemSpec
@@ -25,9 +25,9 @@ from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.contracts.system import System
 from weaklink.harness.doctor import PROGRAMS
 from weaklink.harness.error import UserError, WorldError
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.live.console import PIPELINE, Console
 from weaklink.harness.live.hosts.probe import seems_python
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.systems.external import guess
 
 KNOWN = re.compile(r"client|node|number|address|data|peers|members|each_peer|each_member|n\d+")

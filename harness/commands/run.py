@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.build import load_plan, system_of
 from weaklink.harness.clock import Nanos, typed
 from weaklink.harness.commands import junit, load, words
+from weaklink.harness.commands.again import program, replay_command, run_command
 from weaklink.harness.commands.attempt import (
     HERE,
     Hands,
@@ -25,15 +26,8 @@ from weaklink.harness.commands.load import Flags
 from weaklink.harness.commands.terminal import say, say_json
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.error import UserError, nearest
-from weaklink.harness.outcome import (
-    EXIT_BROKEN,
-    EXIT_OK,
-    EXIT_WRONG,
-    Judged,
-    RunResult,
-    worst_across,
-    worst_within,
-)
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WRONG, worst_across, worst_within
+from weaklink.harness.outcome import Judged, RunResult
 from weaklink.harness.plan.model import PROGRAM, SERVICES, Plan
 from weaklink.harness.progress import counted, progress
 from weaklink.harness.store import HISTORY, contents
@@ -73,7 +67,7 @@ def run(
                 do = partial(_quietly, flags)
                 try:
                     for place, plan, outcome in hands.carry_out(do, work, jobs, patience):
-                        ended[place] = outcome_of(outcome, plan, load.again(plan, flags))
+                        ended[place] = outcome_of(outcome, plan, run_command(plan, flags))
                         while len(outcomes) in ended:  # they are said in their order
                             shown.pause()
                             _say(ended[len(outcomes)], work[len(outcomes)], json=json)
@@ -116,7 +110,7 @@ def _quietly(
     return attempt(
         plan,
         results=flags.results,
-        command=command or load.again(plan, flags),
+        command=command or run_command(plan, flags),
         keep="all" if plan.test_count == 1 else "history",
         on_status=on_status,
     )
@@ -124,7 +118,8 @@ def _quietly(
 
 def _say(outcome: RunResult, plan: Plan, *, json: bool) -> None:
     if json:
-        say_json(plain(outcome))
+        error = {"error": "; ".join(outcome.notes)} if outcome.exit == EXIT_BROKEN else {}
+        say_json(plain(plan, outcome.folder, outcome.results, outcome.exit) | error)
     else:
         words.say_run(outcome, plan)
 
@@ -148,7 +143,7 @@ def write_index(results: Path) -> None:
     from weaklink.harness import report
 
     try:
-        report.index(results, load.program())
+        report.index(results, program())
     except Exception as error:
         say(f"{results}/index.html could not be written: {error}", err=True)
 
@@ -162,7 +157,7 @@ def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> i
     if node:
         plan = replace(plan, debug=_to_debug(plan, node, at))
     flags = Flags(results=results or load.results_of(folder))
-    command = load.replay(folder, plan)
+    command = replay_command(folder, plan)
     outcome = one(plan, flags, json=False, command=command)
     finish([outcome], flags.results, None)
     same = _compare(folder, outcome) if plan.driver == "sim" else EXIT_OK
@@ -218,24 +213,18 @@ def _failures(outcomes: Sequence[RunResult]) -> list[str]:
     ]
 
 
-def plain(outcome: RunResult) -> dict[str, Any]:
-    """A run as `--json` prints it: a line, an object."""
-    document: dict[str, Any] = {
-        "plan": outcome.plan,
-        "seed": outcome.seed,
-        "driver": outcome.driver,
-        "folder": str(outcome.folder) if outcome.folder else None,
-        "results": plain_verdicts(outcome.results),
-        "exit": outcome.exit,
-    }
-    if outcome.exit == EXIT_BROKEN:
-        document["error"] = "; ".join(outcome.notes)
-    return document
-
-
-def plain_verdicts(results: Mapping[str, Judged]) -> dict[str, Any]:
-    """Each check's verdict, what was expected and the cause, as `--json` prints them."""
+def plain(
+    plan: Plan, folder: Path | None, results: Mapping[str, Judged], code: int
+) -> dict[str, Any]:
+    """A run as `--json` prints it: each check's verdict, what was expected, and the cause."""
     return {
-        name: {"verdict": one.verdict, "expected": one.expected, "cause": one.cause}
-        for name, one in results.items()
+        "plan": plan.name,
+        "seed": plan.seed,
+        "driver": plan.driver,
+        "folder": str(folder) if folder else None,
+        "results": {
+            name: {"verdict": one.verdict, "expected": one.expected, "cause": one.cause}
+            for name, one in results.items()
+        },
+        "exit": code,
     }

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness import build
 from weaklink.harness.commands import load
+from weaklink.harness.commands.again import program
 from weaklink.harness.commands.terminal import Terminal
 from weaklink.harness.compatibility import has_relays, says_what_it_holds
 from weaklink.harness.contracts.driver import Setup, SystemSpec
@@ -19,10 +20,10 @@ from weaklink.harness.contracts.nemesis import COUNTS, CUT, ROLES, Kill, View
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.contracts.system import System
 from weaklink.harness.error import UserError
+from weaklink.harness.exit_code import EXIT_OK, EXIT_USAGE
 from weaklink.harness.live.console import PIPELINE, Console
 from weaklink.harness.live.hosts.namespaces import why_not_as_local
 from weaklink.harness.op import Op
-from weaklink.harness.outcome import EXIT_OK
 from weaklink.harness.plan.read import HOSTS
 from weaklink.harness.remote import remote
 from weaklink.harness.shell import command, fault, journal
@@ -30,7 +31,6 @@ from weaklink.harness.shell.dialect import CONNECT, ENDED, Dialect, Request
 from weaklink.harness.shell.journal import Journal, Seat
 from weaklink.nemesis.target import nodes_of
 
-EXIT_USAGE = 254
 MOST_NODES = 9
 PROGRAMS = {  # systems that are nothing without a program, and what to type
     "program": "PLAN.yaml, as docs/your-store.md has it",
@@ -94,7 +94,7 @@ def _named(name: str, nodes: int | None, sets: Sequence[str], hosts: str | None)
     """A system by its name."""
     options = load.options(sets, "system")
     if name in PROGRAMS and not options:
-        raise UserError(f"{name}: which program? {load.program()} shell {PROGRAMS[name]}")
+        raise UserError(f"{name}: which program? {program()} shell {PROGRAMS[name]}")
     spec = SystemSpec(name, 3 if nodes is None else nodes, options)
     if hosts is None or hosts in HOSTS:
         return _Asked(name, spec, hosts or "local")

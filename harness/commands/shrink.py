@@ -20,14 +20,16 @@ from msgspec.structs import replace
 from weaklink.harness import build
 from weaklink.harness.clock import SECOND, Nanos, show
 from weaklink.harness.commands import load, words
+from weaklink.harness.commands.again import run_command
 from weaklink.harness.commands.attempt import attempt, outcome_of, patience
 from weaklink.harness.commands.crew import carry_out
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.checker import INVALID, Result
 from weaklink.harness.error import UserError
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_WRONG
 from weaklink.harness.history import History
 from weaklink.harness.interpreter import Interpreter
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_WRONG, Judged, RunResult, expected, wrongs
+from weaklink.harness.outcome import Judged, RunResult, expected, wrongs
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report.brief import Shrinking, tell_shrinking
 from weaklink.harness.report.words import several
@@ -119,7 +121,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
 
     def kept(best: Plan) -> tuple[Plan, str]:
         small = replace(best, name=plan.name, path=path, expect=plan.expect)
-        again = load.again(small, flags)
+        again = run_command(small, flags)
         write_whole(path, dump_plan(small, again).encode())
         return small, again
 

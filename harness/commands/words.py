@@ -8,19 +8,18 @@ from pathlib import Path
 
 from weaklink.harness.assertion import Reached, add, unseen
 from weaklink.harness.build import system_name
-from weaklink.harness.commands.load import program, replay
+from weaklink.harness.commands.again import program, replay_command
 from weaklink.harness.commands.terminal import say
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, quoted
-from weaklink.harness.outcome import (
+from weaklink.harness.exit_code import (
     EXIT_BROKEN,
     EXIT_OK,
     EXIT_UNKNOWN,
+    EXIT_WORDS,
     EXIT_WRONG,
-    OUTCOMES,
-    Judged,
-    RunResult,
     worst_across,
 )
+from weaklink.harness.outcome import Judged, RunResult
 from weaklink.harness.plan.model import Plan, hosts_in_words
 from weaklink.harness.report.notes import (
     INVARIANTS,
@@ -89,7 +88,7 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     lines += [f"  note: {note}" for note in outcome.notes]
     again = outcome.command
     if outcome.folder and _takes_variables(plan):  # which a new shell may not have
-        again = replay(outcome.folder, plan)
+        again = replay_command(outcome.folder, plan)
     lines.append(f"  again    {again}")
     return "\n".join(lines)
 
@@ -196,5 +195,5 @@ def say_all(outcomes: Sequence[RunResult], failures: Sequence[str]) -> None:
 
 def count(exits: Sequence[int]) -> str:
     """How many runs had each outcome; outcomes that never occurred are left out."""
-    parts = [f"{n} {words}" for code, words in OUTCOMES.items() if (n := exits.count(code))]
+    parts = [f"{n} {words}" for code, words in EXIT_WORDS.items() if (n := exits.count(code))]
     return ", ".join(parts) or "none"

@@ -340,33 +340,29 @@ OWN_FAULT = "fault"  # the kind of all that a plan's own code does
 
 
 class FaultKind(Struct, frozen=True):
-    """A kind of fault as histories and pictures know it: its ops and its band's colour."""
+    """A kind of fault as histories know it: the ops that start it, and those that end it."""
 
     name: str
     starts: tuple[str, ...]
     ends: tuple[str, ...]
-    colour: str
 
 
 KINDS: tuple[FaultKind, ...] = (
-    FaultKind("partition", ("start-partition",), ("stop-partition",), "#E9DCA0"),
-    FaultKind("packet", ("start-packet",), ("stop-packet",), "#D1E8A0"),
-    FaultKind("kill", ("kill",), ("start",), "#E9A4A0"),
-    FaultKind("pause", ("pause",), ("resume",), "#A0B1E9"),
-    FaultKind("restart", ("restart",), ("restarted",), "#E9B9A0"),
-    FaultKind("upgrade", ("upgrade",), ("roll-back",), "#A0E9B4"),
-    FaultKind("restore", ("backup",), ("restore",), "#C8C2B4"),
-    FaultKind("replace", ("replace",), ("replaced",), "#D9A0E9"),
-    FaultKind("run", ("run",), ("ran",), "#BFD9E9"),
-    FaultKind("member", ("shrink",), ("grow",), "#ACA0E9"),
-    FaultKind(OWN_FAULT, ("start-fault",), ("stop-fault",), "#E9A0D8"),
-    FaultKind("move", ("start-move",), ("stop-move",), "#E9C3A0"),
-    FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",), "#A0E9E3"),
+    FaultKind("partition", ("start-partition",), ("stop-partition",)),
+    FaultKind("packet", ("start-packet",), ("stop-packet",)),
+    FaultKind("kill", ("kill",), ("start",)),
+    FaultKind("pause", ("pause",), ("resume",)),
+    FaultKind("restart", ("restart",), ("restarted",)),
+    FaultKind("upgrade", ("upgrade",), ("roll-back",)),
+    FaultKind("restore", ("backup",), ("restore",)),
+    FaultKind("replace", ("replace",), ("replaced",)),
+    FaultKind("run", ("run",), ("ran",)),
+    FaultKind("member", ("shrink",), ("grow",)),
+    FaultKind(OWN_FAULT, ("start-fault",), ("stop-fault",)),
+    FaultKind("move", ("start-move",), ("stop-move",)),
+    FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(
-        "disk",
-        ("slow-disk", "lose-unsynced", "torn-write", "corrupt", "fill-disk"),
-        ("mend-disk",),
-        "#99F2E2",
+        "disk", ("slow-disk", "lose-unsynced", "torn-write", "corrupt", "fill-disk"), ("mend-disk",)
     ),
 )
 

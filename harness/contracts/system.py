@@ -124,7 +124,8 @@ class System(Protocol):
 
     def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
         """A client named `me` that talks to `home` until that is unreachable. An invocation with
-        `op.node` set asks that node instead."""
+        `op.node` set asks that node instead. The client ends an operation that takes too long: by
+        convention after the system's option `timeout`. No driver has such a limit."""
         ...
 
     def invariants(self) -> Invariants:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from weaklink.harness.store import first_picture
 
@@ -24,8 +24,6 @@ def draw(
     results: Mapping[str, Result],
     *,
     judged: Mapping[str, Judged],
-    seed: Any,
-    driver: str,
     duration: float,
     command: str,
     warning: str = "",
@@ -77,7 +75,7 @@ def draw(
         judged=judged,
         anomalies=shown,
         figures=drawn,
-        facts=(("seed", str(seed)), ("driver", driver), ("took", f"{duration:.1f} s")),
+        facts=(("seed", str(plan.seed)), ("driver", plan.driver), ("took", f"{duration:.1f} s")),
         command=command,
         warning=warning,
         notes=[*told, *notes.lines],

@@ -16,12 +16,7 @@ from weaklink.harness.history import Call
 from weaklink.harness.op import Op
 from weaklink.harness.report import graph, panels
 from weaklink.harness.report.canvas import (
-    FAINT,
-    INK,
-    OUTCOME_COLOURS,
     OUTCOME_WORDS,
-    RED,
-    SOFT,
     Scale,
     drawing,
     figure,
@@ -32,6 +27,7 @@ from weaklink.harness.report.canvas import (
     width,
     wrap,
 )
+from weaklink.harness.report.colour import FAINT, INK, OUTCOME_COLOURS, RED, SOFT
 from weaklink.harness.report.lanes import (
     MARK_COLOURS,
     MARK_WORDS,

@@ -15,15 +15,14 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from weaklink.harness.clock import Nanos
+from weaklink.harness.report.colour import FAINT, INK, SOFT
 from weaklink.harness.store import write_whole
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
-OUTCOME_COLOURS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
 OUTCOME_WORDS = {"ok": "ok", "info": "outcome unknown", "fail": "refused or failed"}
-INK, SOFT, FAINT, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1242F"
 _POWERS = (1.0, 0.7, 0.5, 0.35, 0.25, 0.15, 0.0)  # of a scale, see there
 DPI = 100  # of PNG files: 1008 points wide is 1400 pixels
 

@@ -24,8 +24,8 @@ from weaklink.harness.causes import (
     day,
     morning,
 )
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WORDS, EXIT_WRONG
 from weaklink.harness.nights import Kept
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_OK, EXIT_WRONG, OUTCOMES
 from weaklink.harness.report.page import environment, style
 from weaklink.harness.report.words import clean, several
 from weaklink.harness.store import ask_inside, write_whole
@@ -107,12 +107,12 @@ def title(summary: Morning) -> str:
 
 
 def _row(results: Path, run: Kept) -> Row:
-    is_over = run.exit in OUTCOMES
+    is_over = run.exit in EXIT_WORDS
     has_report = os.path.exists(f"{results}/{run.folder}/report.html")
     return Row(
         when=f"{run.began:%Y-%m-%d %H:%M:%S}",
         plan=clean(run.plan),
-        outcome=OUTCOMES.get(run.exit, "unfinished"),
+        outcome=EXIT_WORDS.get(run.exit, "unfinished"),
         tone=_TONES.get(run.exit, "unsure"),
         headline=clean(run.headline or run.trouble),
         seed=clean(str(run.seed)),

@@ -17,6 +17,7 @@ from weaklink.harness.contracts.checker import Anomaly, Attempt, Edge
 from weaklink.harness.fault_interval import FaultInterval, faults_of
 from weaklink.harness.history import Call, History
 from weaklink.harness.report.canvas import scale
+from weaklink.harness.report.colour import band_colour
 from weaklink.harness.report.graph import KINDS, OTHER, cycle_of
 from weaklink.harness.report.lanes import distance, end_of, is_within, with_room
 from weaklink.harness.report.page import TEMPLATES, Drawn, environment, style
@@ -264,7 +265,7 @@ def scene(
         lanes=lanes,
         ops=tuple(_item(call, place, rank, places) for call in chosen.calls),
         shades=tuple(
-            Shade(clean(b.label), b.start, b.end, b.colour)
+            Shade(clean(b.label), b.start, b.end, band_colour(b.kind))
             for b in faults_of(faults)
             if b.start <= span[1] and b.end >= span[0]
         )[:MOST_BANDS],

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from weaklink.harness.clock import SECOND, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Result
@@ -15,7 +15,7 @@ from weaklink.harness.error import WeaklinkError, shortened
 from weaklink.harness.fault_interval import bands, minorities
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, Op
-from weaklink.harness.outcome import Judgement
+from weaklink.harness.outcome import Judged
 from weaklink.harness.plan.model import Plan
 
 INVARIANTS = "invariants"
@@ -24,11 +24,9 @@ ODD = "odd-answer: "
 ENOUGH = 10  # operations of a kind, that all of them have come out alike
 BRIEF = SECOND // 2  # a time in which nobody misses anything
 
-J = TypeVar("J", bound=Judgement)
-
 
 def planted(
-    plan: Plan, results: Mapping[str, Judgement], program: str = "weaklink"
+    plan: Plan, results: Mapping[str, Judged], program: str = "weaklink"
 ) -> tuple[str, ...]:
     """A line for each variant of the run, and one more for a bug that no checker has accused: how
     to hunt it. Nothing is said to be unseen where nothing was judged."""
@@ -47,41 +45,41 @@ def planted(
     return tuple(lines)
 
 
-def _is_seen(variant: Variant, results: Mapping[str, Judgement]) -> bool:
+def _is_seen(variant: Variant, results: Mapping[str, Judged]) -> bool:
     """Whether a checker has found something that the plan does not expect, or the checker that is
     to catch the bug (any, where none is named) has found something at all."""
     return any(
-        judgement.verdict == INVALID
-        and (judgement.expected != INVALID or variant.caught_by in ("", name))
-        for name, judgement in results.items()
+        judged.verdict == INVALID
+        and (judged.expected != INVALID or variant.caught_by in ("", name))
+        for name, judged in results.items()
     )
 
 
-def is_stopped(results: Mapping[str, Judgement]) -> bool:
+def is_stopped(results: Mapping[str, Judged]) -> bool:
     """Whether an invariant was broken, which ends a simulated run at once: other verdicts cover
     only the time until then."""
-    judgement = results.get(INVARIANTS)
-    return judgement is not None and judgement.verdict == INVALID
+    judged = results.get(INVARIANTS)
+    return judged is not None and judged.verdict == INVALID
 
 
-def first_things_first(results: Mapping[str, J]) -> dict[str, J]:
+def first_things_first(results: Mapping[str, Judged]) -> dict[str, Judged]:
     """The results, with a broken invariant before all others."""
     if not is_stopped(results):
         return dict(results)
     return {INVARIANTS: results[INVARIANTS], **results}
 
 
-def follows(judgement: Judgement, results: Mapping[str, Judgement]) -> bool:
+def follows(judged: Judged, results: Mapping[str, Judged]) -> bool:
     """Whether a verdict is unknown only because the run was stopped: what is missing may have been
     still to come."""
-    return judgement.verdict == UNKNOWN and is_stopped(results)
+    return judged.verdict == UNKNOWN and is_stopped(results)
 
 
-def cause_in(judgement: Judgement, results: Mapping[str, Judgement]) -> str:
+def cause_in(judged: Judged, results: Mapping[str, Judged]) -> str:
     """The cause of a verdict, with the words that the run was stopped where it may be due to
     that."""
-    cause = judgement.cause or ""
-    return f"the run was stopped early: {cause}" if cause and follows(judgement, results) else cause
+    cause = judged.cause or ""
+    return f"the run was stopped early: {cause}" if cause and follows(judged, results) else cause
 
 
 def one_sided(history: History) -> list[str]:

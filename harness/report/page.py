@@ -16,11 +16,12 @@ from weaklink.harness.build import system_name
 from weaklink.harness.clock import MS, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
 from weaklink.harness.contracts.nemesis import kind_of
-from weaklink.harness.fault_interval import OTHER_COLOUR, Event
+from weaklink.harness.fault_interval import Event
 from weaklink.harness.history import History
 from weaklink.harness.message_log import FILE as MESSAGES
 from weaklink.harness.outcome import Judged, called, finding, headline
 from weaklink.harness.plan.model import Plan, hosts_in_words
+from weaklink.harness.report.colour import band_colour
 from weaklink.harness.report.lanes import observed, observed_counts
 from weaklink.harness.report.notes import INVARIANTS, SAID, cause_in, follows, is_stopped, planted
 from weaklink.harness.report.panels import bands, events
@@ -80,14 +81,11 @@ class Drawn(Struct, frozen=True):
 
 def verdicts(judged: Mapping[str, Judged]) -> list[Verdict]:
     """The rows of the table: a broken invariant, the workload's own checkers, then the worst."""
-    rows = [
-        Verdict(name, one.verdict, one.expected, clean(one.cause or ""), readable(_plain(one.data)))
-        for name, one in judged.items()
-    ]
-    order = {"bad": 0, "unsure": 1, "good": 2}
-    by_name = {row.name: row for row in rows}
-    stopped = is_stopped(by_name)
-    rows = [replace(row, cause=cause_in(row, by_name)) for row in rows]
+    rows = []
+    for name, one in judged.items():
+        cause = cause_in(replace(one, cause=clean(one.cause or "")), judged)
+        rows.append(Verdict(name, one.verdict, one.expected, cause, readable(_plain(one.data))))
+    order, stopped = {"bad": 0, "unsure": 1, "good": 2}, is_stopped(judged)
     return sorted(
         rows,
         key=lambda row: (
@@ -129,17 +127,13 @@ def heading(judged: Mapping[str, Judged]) -> str:
     return headline(judged) or next((f"As expected: {words}" for words in found), "")
 
 
-def summary(rows: Sequence[Verdict]) -> tuple[str, str]:
+def summary(judged: Mapping[str, Judged]) -> tuple[str, str]:
     """The verdicts of the run in one line, and the tone of that line."""
-    if not rows:
+    if not judged:
         return "nothing was checked", "unsure"
-    by_name = {row.name: row for row in rows}
-    stopped = is_stopped(by_name)
-    shown = [
-        row
-        for row in rows
-        if row.name not in HOUSEKEEPING or (row.tone != "good" and not follows(row, by_name))
-    ]
+    rows, stopped = verdicts(judged), is_stopped(judged)
+    odd = {name for name, one in judged.items() if one.exit and not follows(one, judged)}
+    shown = [row for row in rows if row.name not in HOUSEKEEPING or row.name in odd]
     if stopped and rows[0] not in shown:
         shown = [rows[0], *shown]  # expected, and still what the run ended with
     parts = [f"{say(r)} until then" if stopped and r.verdict == VALID else say(r) for r in shown]
@@ -240,7 +234,7 @@ def write(
 
     rows, faults = verdicts(judged), events(history)
     waits = gaps(history)
-    verdict, tone = summary(rows)
+    verdict, tone = summary(judged)
     said = clean(heading(judged)) or (PASSED if tone == "good" else verdict)
     page = environment().get_template("report.html.j2")
     text = page.render(
@@ -251,7 +245,7 @@ def write(
         summary=verdict if verdict != said else "",
         tone=tone,
         warning=clean(warning),
-        planted=[clean(line) for line in planted(plan, {row.name: row for row in rows})],
+        planted=[clean(line) for line in planted(plan, judged)],
         facts=[*facts, *_facts(plan, history)],
         command=command,
         has_brief=(folder / BRIEF).is_file(),
@@ -339,7 +333,7 @@ def _fault(event: Event, waits: Mapping[int, str]) -> dict[str, str]:
     return {
         "time": at_time(event.asked),
         "f": event.f,
-        "colour": kind.colour if kind else OTHER_COLOUR,
+        "colour": band_colour(kind.name if kind else ""),
         "shape": f"{event.shape}, when {event.moment}" if event.moment else event.shape,
         "state": f"{state}: {event.why}" if event.why else state,
         "tone": happened,

@@ -11,7 +11,8 @@ from weaklink.harness import fault_interval
 from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.fault_interval import Event, FaultInterval, faults_of
 from weaklink.harness.history import History
-from weaklink.harness.report.canvas import FAINT, INK, SOFT, figure, fit, sheet, width
+from weaklink.harness.report.canvas import figure, fit, sheet, width
+from weaklink.harness.report.colour import FAINT, INK, SOFT, band_colour
 from weaklink.harness.report.words import clean, show_value
 
 if TYPE_CHECKING:
@@ -88,10 +89,12 @@ def _dress(panel: Axes, is_last: bool) -> None:
 def _shade(panel: Axes, faults: Sequence[FaultInterval], end: Nanos) -> None:
     for band in merged_bands(faults):
         x1 = (band.end if band.ended else end) / SECOND
-        panel.axvspan(band.start / SECOND, x1, facecolor=band.colour, alpha=0.30, lw=0, zorder=0.5)
+        panel.axvspan(
+            band.start / SECOND, x1, facecolor=band_colour(band.kind), alpha=0.30, lw=0, zorder=0.5
+        )
     for band in faults_of(faults):
         for x in (band.start, band.end if band.ended else end):
-            panel.axvline(x / SECOND, color=band.colour, lw=0.8, zorder=0.6)
+            panel.axvline(x / SECOND, color=band_colour(band.kind), lw=0.8, zorder=0.6)
 
 
 def label(panel: Axes, text: str) -> None:
@@ -180,7 +183,7 @@ def draw_strips(
         spans = [_span(band, place, left, right) for band in line]
         free = left  # from there on nothing is written yet
         for i, (band, (x0, x1)) in enumerate(zip(line, spans, strict=True)):
-            axes.add_patch(_box(x0, y + 1, x1 - x0, ROW - 3, band.colour))
+            axes.add_patch(_box(x0, y + 1, x1 - x0, ROW - 3, band_colour(band.kind)))
             until = spans[i + 1][0] if i + 1 < len(spans) else right
             free = max(x1, _label(axes, band.label, (free, x0, x1, until), y + ROW / 2 - 0.5))
 
@@ -216,12 +219,12 @@ def draw_shades(
     top, bottom = box
     for band in merged_bands(bands):
         x0, x1 = _span(band, place, *span)
-        axes.add_patch(_box(x0, top, x1 - x0, bottom - top, band.colour, alpha=0.30))
+        axes.add_patch(_box(x0, top, x1 - x0, bottom - top, band_colour(band.kind), alpha=0.30))
     for band in faults_of(bands):
         x0, x1 = _span(band, place, *span)
         for x in (x0, x1):
             if span[0] < x < span[1]:
-                axes.plot([x, x], [top, bottom], color=band.colour, lw=1, zorder=0.6)
+                axes.plot([x, x], [top, bottom], color=band_colour(band.kind), lw=1, zorder=0.6)
 
 
 def _span(

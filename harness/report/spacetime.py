@@ -17,18 +17,8 @@ from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.fault_interval import FaultInterval, faults_of
 from weaklink.harness.history import Call
 from weaklink.harness.message_log import Sent, messages
-from weaklink.harness.report.canvas import (
-    INK,
-    OUTCOME_COLOURS,
-    RED,
-    SOFT,
-    drawing,
-    figure,
-    fit,
-    save,
-    sheet,
-    width,
-)
+from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width
+from weaklink.harness.report.colour import INK, OUTCOME_COLOURS, RED, SOFT, band_colour
 from weaklink.harness.report.lanes import core_of
 from weaklink.harness.report.words import at_time, clean, describe, node_of, outcome, show_value
 
@@ -268,7 +258,14 @@ class _Picture:
     def _fault(self, i: int, fault: FaultInterval) -> None:
         """A band over all lines, as in other pictures, with its words at the top."""
         top, end = self.y["fault", i] - ROW + 2, self.y.get(("healed", i), self.bottom)
-        self._box((LEFT, RIGHT), (top, end), facecolor=fault.colour, alpha=0.30, lw=0, zorder=0.5)
+        self._box(
+            (LEFT, RIGHT),
+            (top, end),
+            facecolor=band_colour(fault.kind),
+            alpha=0.30,
+            lw=0,
+            zorder=0.5,
+        )
         since = f", since {at_time(fault.start)}" if fault.start < self.first else ""
         room = RIGHT - LEFT - width(since, 7.5) - 8
         self._text(LEFT + 4, top + ROW / 2, fit(fault.label, room, 7.5) + since, 7.5, bbox=PAPER)

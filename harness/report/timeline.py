@@ -11,7 +11,8 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.fault_interval import FaultInterval
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import Process
-from weaklink.harness.report.canvas import OUTCOME_COLOURS, OUTCOME_WORDS, RED, drawing, save
+from weaklink.harness.report.canvas import OUTCOME_WORDS, drawing, save
+from weaklink.harness.report.colour import OUTCOME_COLOURS, RED
 from weaklink.harness.report.lanes import (
     EVENT,
     MARK_COLOURS,

@@ -8,19 +8,8 @@ from typing import Any
 
 from weaklink.harness.clock import Nanos
 from weaklink.harness.fault_interval import FaultInterval, faults_of
-from weaklink.harness.report.canvas import (
-    FAINT,
-    INK,
-    RED,
-    SOFT,
-    drawing,
-    figure,
-    fit,
-    save,
-    sheet,
-    width,
-    wrap,
-)
+from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width, wrap
+from weaklink.harness.report.colour import FAINT, INK, RED, SOFT, band_colour
 from weaklink.harness.report.words import at_time, clean
 from weaklink.harness.trail import Step
 
@@ -82,7 +71,9 @@ class _Picture:
             if isinstance(row, Step):
                 self._step(row, y, is_last=row.rank == 1)
             else:
-                self._fault(row, y, next(f.colour for f in faults if row.startswith(f.label)))
+                self._fault(
+                    row, y, next(band_colour(f.kind) for f in faults if row.startswith(f.label))
+                )
 
     def _step(self, step: Step, y: float, *, is_last: bool) -> None:
         """A dot, the arrow of its message, and its words. The arrow comes from the step that sent

@@ -20,8 +20,9 @@ import pytest
 
 from weaklink.harness.build import validate
 from weaklink.harness.cli import main
-from weaklink.harness.commands.load import Flags, again, load_all, program, replay
-from weaklink.harness.outcome import worst_across, worst_within
+from weaklink.harness.commands.again import program, replay_command, run_command
+from weaklink.harness.commands.load import Flags, load_all
+from weaklink.harness.exit_code import worst_across, worst_within
 from weaklink.harness.plan.read import read_plan
 from weaklink.harness.plan.tree import AsWritten
 from weaklink.systems import DATABASES
@@ -423,8 +424,8 @@ def test_command_again_names_variables_and_keeps_their_values(
     monkeypatch.setenv("PASSWORD", "hunter2")
     (plan,) = load_all(["kvd.yaml"], Flags())
     given = "BUG=... PASSWORD=... weaklink"
-    assert again(plan, Flags()) == f"{given} run kvd.yaml --driver live --seed 0"
-    assert replay(Path("there"), plan) == f"{given} replay there"
+    assert run_command(plan, Flags()) == f"{given} run kvd.yaml --driver live --seed 0"
+    assert replay_command(Path("there"), plan) == f"{given} replay there"
     # Whoever judges a kept run has no variables, and takes them for no words of the program's.
     assert validate(read_plan(Path("kvd.yaml"), environ=AsWritten())) == []
 

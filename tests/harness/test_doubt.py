@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.cli import main
-from weaklink.harness.outcome import EXIT_OK, EXIT_USAGE, EXIT_WRONG
+from weaklink.harness.exit_code import EXIT_OK, EXIT_USAGE, EXIT_WRONG
 
 PLAN = """\
 system: raft

@@ -11,7 +11,7 @@ import yaml
 
 from weaklink.harness.commands import new
 from weaklink.harness.error import WorldError
-from weaklink.harness.outcome import EXIT_BROKEN, EXIT_UNKNOWN
+from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_UNKNOWN
 
 
 def test_nodes_that_need_n1_are_started_after_it(

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from weaklink.harness.outcome import EXIT_UNKNOWN, RunResult
+from weaklink.harness.exit_code import EXIT_UNKNOWN
+from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.run import run_plan
 

@@ -55,7 +55,7 @@ class Pipes:
 class NearHost(SshHost):
     """A host that nobody has to log in to."""
 
-    def _land(self, archives: Any) -> Any:
+    def _open_channel(self, archives: Any) -> Any:
         agent = "weaklink.harness.live.hosts.agent"
         return Pipes([sys.executable, "-P", "-m", agent, self.name, self._there])
 

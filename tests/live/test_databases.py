@@ -16,7 +16,7 @@ from tests.live.patient import observed
 from weaklink.harness import build
 from weaklink.harness.build import load_plan
 from weaklink.harness.clock import SECOND
-from weaklink.harness.commands.again import judge_again
+from weaklink.harness.commands.report import judge_again
 from weaklink.harness.contracts.database import (
     Answered,
     Asked,
@@ -32,11 +32,11 @@ from weaklink.harness.contracts.database import (
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.protocol import CancelTimer, Complete, Observe, Send, SetTimer
 from weaklink.harness.error import WorldError
+from weaklink.harness.exit_code import EXIT_UNKNOWN
 from weaklink.harness.live import cluster, programs
 from weaklink.harness.live.cluster import Cluster
 from weaklink.harness.live.ports import Reserved
 from weaklink.harness.op import fail, info, invoke, ok, seen
-from weaklink.harness.outcome import EXIT_UNKNOWN
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.run import run_plan
 from weaklink.systems.external.etcd import Etcd

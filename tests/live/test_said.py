@@ -13,7 +13,7 @@ import pytest
 
 import weaklink
 from weaklink.harness.build import load_plan
-from weaklink.harness.commands.again import judge_again
+from weaklink.harness.commands.report import judge_again
 from weaklink.harness.fault_interval import bands
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.run import run_plan

@@ -30,7 +30,7 @@ from weaklink.harness.outcome import Judged, judge
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.report import anomaly as picture
 from weaklink.harness.report.lanes import index_calls
-from weaklink.harness.report.page import summary, verdicts
+from weaklink.harness.report.page import summary
 
 pytestmark = pytest.mark.xdist_group("drawn")  # the run is drawn once
 
@@ -41,6 +41,7 @@ PLAN = Plan(
     title="Reads of a <cut off> follower go stale & " + "a very long title " * 12,
     nemesis=(Named("partition"),),
     concurrency=5,
+    seed=7,
 )
 PICTURES = ("timeline.svg", "latency.svg", "rate.svg")
 
@@ -62,8 +63,6 @@ def draw(
         history,
         results,
         judged=judged,
-        seed=7,
-        driver="sim",
         duration=3.25,
         command="weaklink run plans/stale.yaml --seed 7",
         told=["7 connections from others were refused"],
@@ -261,8 +260,7 @@ def test_summary_says_the_verdict_beside_the_expectation(
     verdict: str, expected: str, words: str
 ) -> None:
     judged = Judged(verdict, expected, "too little observed")
-    rows = verdicts({"stats": Judged(VALID, VALID), "linearizable": judged})
-    assert summary(rows)[0] == words
+    assert summary({"stats": Judged(VALID, VALID), "linearizable": judged})[0] == words
 
 
 def test_page_says_in_words_how_long_each_fault_was_felt(tmp_path: Path) -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.outcome import Judged
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.report.notes import planted
-from weaklink.harness.report.page import Verdict
 
 
 def plan(bug: str = "", workload_bug: str = "") -> Plan:
@@ -14,9 +14,9 @@ def plan(bug: str = "", workload_bug: str = "") -> Plan:
     return Plan("a-plan", system, recipe, seed=3)
 
 
-def results(verdict: str, expected: str = VALID) -> dict[str, Verdict]:
+def results(verdict: str, expected: str = VALID) -> dict[str, Judged]:
     name = "linearizable"
-    return {name: Verdict(name, verdict, expected, "", {})}
+    return {name: Judged(verdict, expected)}
 
 
 def test_bug_that_nothing_accuses_is_named_with_the_hunt_for_it() -> None:

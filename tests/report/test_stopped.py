@@ -8,8 +8,9 @@ import msgspec
 
 from weaklink.harness.commands.words import reasons, verdicts
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.exit_code import EXIT_WRONG
 from weaklink.harness.nights import kept
-from weaklink.harness.outcome import EXIT_WRONG, Judged
+from weaklink.harness.outcome import Judged
 from weaklink.harness.report.page import heading, summary, verdicts as rows
 
 BROKEN = "n2 is broken; the run was stopped there, at 6.278 s"
@@ -32,7 +33,7 @@ def test_terminal_begins_with_it_and_says_the_rest_until_then() -> None:
 
 def test_page_begins_with_it_and_takes_what_was_still_to_come_for_no_fault_of_its_own() -> None:
     table = rows(RESULTS)
-    said, tone = summary(table)
+    said, tone = summary(RESULTS)
     assert heading(RESULTS) == f"An invariant is broken: {BROKEN.partition(';')[0]}"
     assert said == "An invariant is broken; linearizable until then"
     assert tone == "bad"
@@ -42,7 +43,7 @@ def test_page_begins_with_it_and_takes_what_was_still_to_come_for_no_fault_of_it
 
 def test_page_says_it_too_where_the_plan_expects_it() -> None:
     expected = {**RESULTS, "invariants": Judged(INVALID, INVALID, BROKEN)}
-    assert summary(rows(expected))[0].startswith("An invariant is broken, as the plan expects")
+    assert summary(expected)[0].startswith("An invariant is broken, as the plan expects")
     alone = {"invariants": expected["invariants"]}
     assert heading(alone).startswith("As expected: an invariant is broken: ")
 

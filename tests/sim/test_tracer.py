@@ -11,7 +11,7 @@ import pytest
 from tests.browser import Browser
 from weaklink.harness import report, run
 from weaklink.harness.build import load_plan
-from weaklink.harness.commands.again import redraw
+from weaklink.harness.commands.report import redraw
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.trail import Step, load_trail
 from weaklink.systems.raft.raft import Raft

@@ -9,7 +9,7 @@ import pytest
 
 from weaklink.harness.build import load_plan
 from weaklink.harness.clock import SECOND
-from weaklink.harness.commands.again import judge_again
+from weaklink.harness.commands.report import judge_again
 from weaklink.harness.error import PlanError
 from weaklink.harness.run import run_plan
 from weaklink.harness.store import load_run

@@ -15,8 +15,8 @@ import pytest
 import weaklink
 from tests.seeds import Seeds
 from weaklink.harness.build import load_plan
+from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.explore import drawn
-from weaklink.harness.outcome import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.run import run_plan
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.world import World

@@ -135,7 +135,7 @@ class SshHost:
 
     async def prepare(self, archives: Sequence[upload.Archive]) -> None:
         """Log in, send what is missing, start the agent. Raises WorldError."""
-        channel = await asyncio.to_thread(self._land, archives)
+        channel = await asyncio.to_thread(self._open_channel, archives)
         agent = self._agent
         self._line = Line(channel, agent_protocol.MAGIC, agent.channel.data_received, self._hung_up)
         agent.channel.connection_made(self._line)  # type: ignore[arg-type]
@@ -217,12 +217,12 @@ class SshHost:
         for running in self._running.values():
             running.end()
 
-    def _land(self, archives: Sequence[upload.Archive]) -> paramiko.Channel:
+    def _open_channel(self, archives: Sequence[upload.Archive]) -> paramiko.Channel:
         """Everything that blocks: a channel on which the agent starts."""
         transport = log_in(place(self._remote, self._access), self._access)
         self._transport = transport
         self.address = str(transport.getpeername()[0])
-        installed = upload.land(self.name, transport, archives, self._access.python)
+        installed = upload.upload(self.name, transport, archives, self._access.python)
         words = ["env", f"{TOKEN}={self._token}", f"PYTHONPATH={':'.join(installed.paths)}"]
         words += [
             installed.python,

@@ -13,7 +13,7 @@ import tempfile
 import time
 import zipfile
 
-MARK = "weaklink landed "  # before our one line: what a login shell says besides is no matter
+MARK = "weaklink unpacked "  # before our one line: what a login shell says besides is no matter
 MONTH = 30 * 24 * 3600  # seconds for which an archive that nobody uses is kept
 
 

@@ -1,5 +1,5 @@
-"""Landing on a remote host: a Python is found there, and what it lacks is sent: the project and two
-compiled packages.
+"""Uploading to a remote host: a Python is found there, and what it lacks is sent: the project and
+two compiled packages.
 
 They go in archives. An archive's name is the hash of what is in it, and it is unpacked in a folder
 of that name in ~/.cache/weaklink there (or under XDG_CACHE_HOME), so that it is sent once. The
@@ -152,16 +152,16 @@ def _is_users(name: str) -> bool:
     return not any(INSTALLED & {*Path(place).parts} or place.startswith(python) for place in places)
 
 
-class Landed(Struct, frozen=True):
+class Uploaded(Struct, frozen=True):
     """The Python there, and the folders that it finds our modules in."""
 
     python: str
     paths: tuple[str, ...]
 
 
-def land(
+def upload(
     name: str, transport: paramiko.Transport, archives: Sequence[Archive], python: str
-) -> Landed:
+) -> Uploaded:
     """Make the host ready to run our modules. Raises WorldError."""
     command, report = _find(name, transport, archives, python)
     if report["suffix"] != built_for():  # then what is there by itself must do
@@ -175,7 +175,7 @@ def land(
     if lacks:
         where = report["cache"]
         raise WorldError(f"{name}: {where} could not be filled ({report['why']}): make room there")
-    return Landed(command, tuple(f"{report['cache']}/{archive.name}" for archive in archives))
+    return Uploaded(command, tuple(f"{report['cache']}/{archive.name}" for archive in archives))
 
 
 def run(

@@ -1,0 +1,27 @@
+"""The colours that pictures and pages share: of text, of outcomes, and of the bands of faults."""
+
+from __future__ import annotations
+
+INK, SOFT, FAINT, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1242F"
+OUTCOME_COLOURS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
+_OF_FAULTS = {  # by kind (harness.contracts.nemesis.KINDS)
+    "partition": "#E9DCA0",
+    "packet": "#D1E8A0",
+    "kill": "#E9A4A0",
+    "pause": "#A0B1E9",
+    "restart": "#E9B9A0",
+    "upgrade": "#A0E9B4",
+    "restore": "#C8C2B4",
+    "replace": "#D9A0E9",
+    "run": "#BFD9E9",
+    "member": "#ACA0E9",
+    "fault": "#E9A0D8",
+    "move": "#E9C3A0",
+    "clock": "#A0E9E3",
+    "disk": "#99F2E2",
+}
+
+
+def band_colour(kind: str) -> str:
+    """The colour of a kind of fault; grey for a kind that is not known."""
+    return _OF_FAULTS.get(kind, "#D5D9DE")
