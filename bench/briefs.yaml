@@ -239,7 +239,7 @@ recipes/queue-blind-delete:
             if gone.type == OK:
                 return done(op, item, gone)
   new: |2-
-            if gone.type == OK or code(gone) == "no-node":
+            if gone.type == OK or gone.code == "no-node":
                 return done(op, item, gone)
 zookeeper/expiry-by-follower:
 - file: systems/zookeeper/server.py

@@ -7,7 +7,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.violation import anomaly, ends, is_failed, is_ok
+from weaklink.checker.calls import by_end
+from weaklink.checker.violation import anomaly
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import background, fault_words
@@ -47,7 +48,7 @@ class Kept:
         asked, and what they had asked when it was answered."""
         calls = history.calls
         begins = sorted(calls, key=lambda call: call.invoke.time)
-        over = sorted((call for call in calls if call.completion), key=ends)
+        over = by_end(call for call in calls if call.completion)
         told, begun, done = Told(), 0, 0
         for op in history.ops:
             if op.f != PROMISE or not isinstance(op.value, dict):
@@ -57,7 +58,7 @@ class Kept:
             while begun < len(begins) and begins[begun].invoke.time <= op.time:
                 told.note(*_noted(begins[begun]), sure=False)
                 begun += 1
-            while done < len(over) and ends(over[done]) <= op.value.get("asked", op.time):
+            while done < len(over) and over[done].end <= op.value.get("asked", op.time):
                 _hear(told, over[done])
                 done += 1
             yield op.value | {"at": op.time}, told
@@ -78,7 +79,7 @@ class Kept:
             words = fault_words(background(history), int(line.get("asked", at)), at)
             return Result(INVALID, cause + words, data, headline=said)
         first, *others = touched
-        drawn = anomaly(history, first, others[:LISTED], (), cause, first if is_ok(first) else None)
+        drawn = anomaly(history, first, others[:LISTED], (), cause, first if first.is_ok else None)
         alike = tuple(c.invoke.index for c in others[:LISTED] if c.invoke.f == first.invoke.f)
         drawn = replace(drawn, name=broken.name, headline=said, alike=alike)
         return Result(INVALID, cause, data, (drawn,))
@@ -107,9 +108,9 @@ def _noted(call: Call) -> tuple[str, int, Any]:
 
 def _hear(told: Told, call: Call) -> None:
     assert call.completion is not None
-    if is_failed(call):
+    if call.is_failed:
         told.forget(call.invoke.f, call.invoke.index)
-    elif is_ok(call):
+    elif call.is_ok:
         told.note(call.invoke.f, call.invoke.index, call.completion.value, sure=True)
 
 
@@ -118,7 +119,7 @@ def _touching(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
     wanted = {in_words(value) for value in values if value is not None}
     found: dict[str, list[Call]] = {}
     for call in calls:
-        done = call.completion.value if call.completion and is_ok(call) else call.invoke.value
+        done = call.completion.value if call.completion and call.is_ok else call.invoke.value
         if isinstance(done, dict):
             for text in {in_words(value) for value in done.values()} & wanted:
                 found.setdefault(text, []).append(call)

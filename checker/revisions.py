@@ -7,19 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from weaklink.checker.calls import by_end, name_of
 from weaklink.checker.model import freeze, tag
-from weaklink.checker.violation import (
-    Violation,
-    edge,
-    ends,
-    is_ok,
-    judged,
-    name_of,
-    position,
-    returned,
-    who,
-    zxid,
-)
+from weaklink.checker.violation import Violation, edge, judged, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -40,8 +30,8 @@ class Revisions:
         operation says its revision."""
         first: dict[Hashable, Call] = {}
         broken: dict[Hashable, Violation] = {}
-        for call in sorted(filter(_says, history.calls), key=ends):
-            name = name_of(call.invoke.key), position(call)
+        for call in by_end(filter(_says, history.calls)):
+            name = name_of(call.invoke.key), call.position
             other = first.setdefault(name, call)
             if tag(freeze(_value(call))) != tag(freeze(_value(other))):
                 broken.setdefault(name, _twice(other, call))
@@ -51,17 +41,17 @@ class Revisions:
 
 def _says(call: Call) -> bool:
     """Whether a call says of a key which value it has at which revision."""
-    return is_ok(call) and call.invoke.f in (READ, *WRITES) and bool(position(call))
+    return call.is_ok and call.invoke.f in (READ, *WRITES) and bool(call.position)
 
 
 def _value(call: Call) -> object:
     """The value that a key had after a call."""
-    value = returned(call) if call.invoke.f == READ else call.invoke.value
+    value = call.result if call.invoke.f == READ else call.invoke.value
     return value[1] if call.invoke.f == "cas" else value
 
 
 def _twice(first: Call, second: Call) -> Violation:
-    revision, key = zxid(position(second)), second.invoke.key
+    revision, key = zxid(second.position), second.invoke.key
     words = (
         f"revision {revision} of key {key} was {_value(first)} to {who(first)}, "
         f"and is {_value(second)} to {who(second)}"

@@ -3,21 +3,18 @@ an operation."""
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.model import freeze, tag
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result
 from weaklink.harness.fault_interval import around_acknowledgement, background, fault_words
 from weaklink.harness.history import Call, History
-from weaklink.harness.op import FAIL, INFO, OK
 
 MOST_OPS = 400  # of a window, nearest to the operation that is wrong
 
@@ -47,7 +44,7 @@ def judged(
     in `data`; unknown where only something `lacks`; else valid. `headlines` are by the rules'
     names."""
     ordered = sorted(
-        violations, key=lambda violation: (ends(violation.at), violation.at.invoke.index)
+        violations, key=lambda violation: (violation.at.end, violation.at.invoke.index)
     )
     data["broken"] = dict(Counter(violation.name for violation in ordered))
     if not ordered:
@@ -74,21 +71,21 @@ def anomaly(
     `at` returned, or around the acknowledgement of what is `lost`."""
     calls = [*core, at]
     start = min(call.invoke.time for call in calls)
-    end = max(ends(call) for call in calls)
+    end = max(call.end for call in calls)
     near = [
         call
         for call in history.calls
-        if call.invoke.key == at.invoke.key and call.invoke.time <= end and ends(call) >= start
+        if call.invoke.key == at.invoke.key and call.invoke.time <= end and call.end >= start
     ]
     near.sort(key=lambda call: (abs(call.invoke.time - at.invoke.time), call.invoke.index))
     faults = background(history)
     if lost is None:
-        words, until = fault_words(faults, start, ends(at)), None
+        words, until = fault_words(faults, start, at.end), None
     else:
         node = lost.completion.node if lost.completion else UNSET
-        around, until = around_acknowledgement(faults, ends(lost), node)
+        around, until = around_acknowledgement(faults, lost.end, node)
         through = "" if node is UNSET else f" through {node}"
-        when = f" at {show(ends(lost))}{around}" if history.timed else ""
+        when = f" at {show(lost.end)}{around}" if history.timed else ""
         words = f"; {wording.say(lost).what} was acknowledged{through}{when}"
     return Anomaly(
         sentence=sentence + words,
@@ -110,42 +107,6 @@ def edge(source: Call, target: Call, kind: str, label: str) -> Edge:
 # What came of an operation.
 
 
-def is_ok(call: Call) -> bool:
-    """Whether a call certainly took effect."""
-    return call.completion is not None and call.completion.type == OK
-
-
-def is_failed(call: Call) -> bool:
-    """Whether a call certainly did not take effect."""
-    return call.completion is not None and call.completion.type == FAIL
-
-
-def is_unsure(call: Call) -> bool:
-    """Whether a call may have taken effect, or may yet."""
-    return call.completion is None or call.completion.type == INFO
-
-
-def ends(call: Call) -> int:
-    """When a call was over; its invocation where it never was."""
-    return call.completion.time if call.completion is not None else call.invoke.time
-
-
-def returned(call: Call) -> Any:
-    """The value of the completion; None where there is none."""
-    return call.completion.value if call.completion is not None else None
-
-
-def fields(call: Call) -> Mapping[str, Any]:
-    """What a completion says by name; nothing where it says something else."""
-    value = returned(call)
-    return value if isinstance(value, dict) else {}
-
-
-def position(call: Call) -> int | None:
-    """The zxid of what an operation did, where it is known."""
-    return number(call.completion.position) if call.completion else None
-
-
 def zxid(position: int | None) -> str:
     """A zxid as epoch:index; a number without an epoch (etcd's) as it is.
 
@@ -157,47 +118,6 @@ def zxid(position: int | None) -> str:
     return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)
 
 
-def number(value: Any) -> int | None:
-    """A zxid, or None for anything else."""
-    return value if isinstance(value, int) and not isinstance(value, bool) else None
-
-
-def code(error: Any) -> Any:
-    """The code of an error, which may be [code, detail]."""
-    return error[0] if isinstance(error, (list, tuple)) and error else error
-
-
 def who(call: Call) -> str:
     """The process, for a sentence."""
     return f"process {call.invoke.process}"
-
-
-def greatest_before(
-    calls: Iterable[Call], key: Callable[[Call], int]
-) -> Callable[[Call], Call | None]:
-    """For an operation, of these calls that had returned before it was called, the one with the
-    greatest `key`; None where none had."""
-    order = sorted(calls, key=ends)
-    times = [ends(call) for call in order]
-    greatest: list[Call] = []
-    for call in order:
-        greatest.append(max(greatest[-1], call, key=key) if greatest else call)
-
-    def before(call: Call) -> Call | None:
-        place = bisect_left(times, call.invoke.time)
-        return greatest[place - 1] if place else None
-
-    return before
-
-
-def name_of(key: Any) -> Hashable:
-    """Equal for two keys exactly if they are the same: 1 is not "1"."""
-    return tag(freeze(key))
-
-
-def by_key(calls: Iterable[Call]) -> list[list[Call]]:
-    """Calls on one key together, each group by invocation."""
-    groups: dict[Hashable, list[Call]] = {}
-    for call in calls:
-        groups.setdefault(name_of(call.invoke.key), []).append(call)
-    return list(groups.values())

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import Struct
 
+from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.error import HistoryError
 from weaklink.harness.gc_paused import gc_paused
-from weaklink.harness.op import INVOKE, NEMESIS, TYPES, UNREADABLE, WATCH, Op
+from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, TYPES, UNREADABLE, WATCH, Op
 
 if TYPE_CHECKING:
     import numpy as np
@@ -36,6 +37,47 @@ class Call(Struct, frozen=True, gc=False):
 
     invoke: Op
     completion: Op | None
+
+    @property
+    def outcome(self) -> str:
+        """ok, fail or info. A call that never returned is info."""
+        return INFO if self.completion is None else self.completion.type
+
+    @property
+    def is_ok(self) -> bool:
+        """Whether it certainly took effect."""
+        return self.completion is not None and self.completion.type == OK
+
+    @property
+    def is_failed(self) -> bool:
+        """Whether it certainly did not take effect."""
+        return self.completion is not None and self.completion.type == FAIL
+
+    @property
+    def is_unsure(self) -> bool:
+        """Whether it may have taken effect, or may yet."""
+        return self.completion is None or self.completion.type == INFO
+
+    @property
+    def last(self) -> Op:
+        """Its last line: the completion, or the invocation where there is none."""
+        return self.completion or self.invoke
+
+    @property
+    def end(self) -> Nanos:
+        """The time of its last line."""
+        return (self.completion or self.invoke).time
+
+    @property
+    def result(self) -> Any:
+        """The value of the completion; None where there is no completion."""
+        return None if self.completion is None else self.completion.value
+
+    @property
+    def position(self) -> int | None:
+        """The zxid, log index or version in the completion; None unless it is a whole number."""
+        position = None if self.completion is None else self.completion.position
+        return position if type(position) is int else None
 
 
 class History:

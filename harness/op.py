@@ -58,6 +58,22 @@ class Op(Struct, frozen=True, gc=False):
         """Whether a client process did this, not the nemesis nor a watch."""
         return isinstance(self.process, int)
 
+    @property
+    def code(self) -> Any:
+        """The code of the error; None where there is no error."""
+        return code_of(self.error)
+
+
+def code_of(error: Any) -> Any:
+    """The code of an error, which is the code alone or [code, detail].
+
+    >>> code_of(["no-node", "operation 2"]), code_of("timeout"), code_of(UNSET)
+    ('no-node', 'timeout', None)
+    """
+    if isinstance(error, (list, tuple)) and error:
+        return error[0]
+    return None if error is UNSET else error
+
 
 def invoke(
     f: str,

@@ -23,7 +23,7 @@ from weaklink.harness.op import FAIL, OK, Op, invoke, ok
 from weaklink.harness.plan import option
 from weaklink.harness.recipe import Do, Running, Sleep
 from weaklink.workloads import ledger, logs, register, snapshots
-from weaklink.workloads.recipes.critical import AGAIN, Clients, Translator, Turns, code, done, ended
+from weaklink.workloads.recipes.critical import AGAIN, Clients, Translator, Turns, done, ended
 from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening
 
 PATIENCE = 5 * SECOND  # for a release that never reached the store
@@ -59,7 +59,7 @@ class Emptying(Struct, frozen=True):
             repeats = self.repeats - (value in self.seen)
             if repeats:
                 return Emptying(self.keys, None, repeats, self.seen | {value})
-        if event.type == OK or (event.type == FAIL and code(event) == "empty"):
+        if event.type == OK or (event.type == FAIL and event.code == "empty"):
             return Emptying(self.keys[1:])
         return replace(self, next=self.next.update(ctx, event))
 
@@ -141,7 +141,7 @@ class Holder(Translator):
             gone: Op = yield Do("release", self._token, key=op.key)
             if gone.type == OK:
                 return done(op, self._token, gone)
-            if code(gone) != "unavailable" or self.now > now + PATIENCE:
+            if gone.code != "unavailable" or self.now > now + PATIENCE:
                 return ended(op, gone)
             yield Sleep(AGAIN)
 

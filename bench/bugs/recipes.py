@@ -16,7 +16,7 @@ from weaklink.harness.recipe import Await, Do, Pipeline, Sleep
 from weaklink.workloads.recipes.barrier import Participant, places
 from weaklink.workloads.recipes.config import Answers, ReadyFile
 from weaklink.workloads.recipes.counter import Counter
-from weaklink.workloads.recipes.critical import AGAIN, ANY, Clients, Step, code, done, is_end
+from weaklink.workloads.recipes.critical import AGAIN, ANY, Clients, Step, done, is_end
 from weaklink.workloads.recipes.election import Candidate
 from weaklink.workloads.recipes.list_append import Lists
 from weaklink.workloads.recipes.lock import ScalableLock
@@ -160,7 +160,7 @@ class OneByOne(ReadyFile):
                 ends.append(fail(op, ["unavailable", "the session had ended"]))
                 break
             ends.append((yield step))
-            if ends[-1].type != OK and code(ends[-1]) != "no-node":
+            if ends[-1].type != OK and ends[-1].code != "no-node":
                 break
         return ends
 

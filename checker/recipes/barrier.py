@@ -27,19 +27,9 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.calls import name_of, number, number_in
 from weaklink.checker.recipes.lock import Span, excuses, union, without
-from weaklink.checker.violation import (
-    Violation,
-    anomaly,
-    edge,
-    fields,
-    is_ok,
-    judged,
-    name_of,
-    number,
-    position,
-    zxid,
-)
+from weaklink.checker.violation import Violation, anomaly, edge, judged, zxid
 from weaklink.harness.clock import Nanos, duration, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import Call, History
@@ -102,7 +92,7 @@ class Barrier:
 
 def _first_if_known(calls: Sequence[Call]) -> Call | None:
     """A participant's first entering; None where one may have been of which nobody knows."""
-    if not all(is_ok(call) and came(call) is not None for call in calls):
+    if not all(call.is_ok and came(call) is not None for call in calls):
         return None
     return min(calls, key=lambda call: came(call) or 0)
 
@@ -249,7 +239,7 @@ class Member(Struct):
     @property
     def went(self) -> int | None:
         """The zxid at which it deleted its znode; None unless it left itself, and was told so."""
-        return number(fields(self.leave).get("deleted")) if self.leave and has_left(self) else None
+        return number_in(self.leave, "deleted") if self.leave and has_left(self) else None
 
     @property
     def left(self) -> int | None:
@@ -283,7 +273,7 @@ def gatherings(history: History) -> list[Round]:
             this = rounds.setdefault((name_of(op.key), number_), Round(op.key, number_, [], []))
             this.asked.append(call)
             inside.pop(op.process, None)
-            if is_ok(call):
+            if call.is_ok:
                 inside[op.process] = _member(call)
                 this.members.append(inside[op.process])
         elif (member := inside.get(op.process)) and place(call) == place(member.enter):
@@ -304,23 +294,23 @@ def place(call: Call) -> tuple[int, int]:
 
 def has_left(member: Member) -> bool:
     """Whether it came out again, as opposed to died or lost its session."""
-    return member.leave is not None and is_ok(member.leave)
+    return member.leave is not None and member.leave.is_ok
 
 
 def came(call: Call) -> int | None:
     """The czxid of the znode that an ok enter made."""
-    return number(fields(call).get("czxid"))
+    return number_in(call, "czxid")
 
 
 def _member(call: Call) -> Member:
-    ready, at = number(fields(call).get("ready")), _position(call)
+    ready, at = number_in(call, "ready"), _position(call)
     began = min((one for one in (ready, at) if one is not None), default=None)
     return Member(call, came(call), began)
 
 
 def _position(call: Call | None) -> int | None:
     """The zxid of what certainly took effect."""
-    return position(call) if call is not None and is_ok(call) else None
+    return call.position if call is not None and call.is_ok else None
 
 
 class Pace:
@@ -391,7 +381,7 @@ def _longest(calls: Sequence[Call], since: Nanos) -> Iterator[tuple[Call, Span]]
         (call.completion.time, call)
         for call in calls
         if call.completion is not None and call.invoke.time <= since
-        if is_ok(call) or call.completion.time > since
+        if call.is_ok or call.completion.time > since
     ]
     if answered:
         time, call = max(answered, key=lambda entry: entry[0])

@@ -23,20 +23,8 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker import wording
-from weaklink.checker.violation import (
-    Violation,
-    by_key,
-    edge,
-    ends,
-    is_failed,
-    is_ok,
-    judged,
-    number,
-    position,
-    returned,
-    who,
-    zxid,
-)
+from weaklink.checker.calls import by_end, by_key, number
+from weaklink.checker.violation import Violation, edge, judged, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -70,22 +58,22 @@ class Config:
             violations += _violations(group)
         asked = [call for call in calls if call.invoke.f == "configure"]
         data: dict[str, Any] = {
-            "ready": sum(map(is_ok, asked)),
-            "unknown": sum(not is_ok(call) and not is_failed(call) for call in asked),
-            "reads": sum(is_ok(call) for call in calls if call.invoke.f == "read"),
+            "ready": sum(call.is_ok for call in asked),
+            "unknown": sum(not call.is_ok and not call.is_failed for call in asked),
+            "reads": sum(call.is_ok for call in calls if call.invoke.f == "read"),
         }
         return judged(history, violations, HEADLINES, data, _missing(calls))
 
 
 def _missing(calls: Sequence[Call]) -> str | None:
     """What is missing to judge by, in words."""
-    oks = [call for call in calls if is_ok(call)]
+    oks = [call for call in calls if call.is_ok]
     reads = [call for call in oks if call.invoke.f == "read"]
     if not reads:
         return "no configuration was read"
-    if not all(isinstance(returned(call), (list, tuple)) for call in reads):
+    if not all(isinstance(call.result, (list, tuple)) for call in reads):
         return "a read does not say what it found"
-    if any(position(call) is None for call in oks):
+    if any(call.position is None for call in oks):
         return "an operation says no zxid"
     if any(call.completion.session is UNSET for call in reads if call.completion):
         return "a read says no session"
@@ -99,7 +87,7 @@ def _is_ordered(group: Sequence[Call]) -> bool:
     asked = [call for call in group if call.invoke.f == "configure"]
     return all(
         one.completion is not None
-        and ends(one) <= other.invoke.time
+        and one.end <= other.invoke.time
         and _number(one) < _number(other)
         for one, other in pairwise(asked)
     )
@@ -111,17 +99,17 @@ def _number(call: Call) -> int:
 
 def _position(call: Call) -> int:
     """The zxid of a call's completion; 0 where it says none."""
-    return position(call) or 0
+    return call.position or 0
 
 
 def _parts(read: Call) -> Sequence[Any]:
-    value = returned(read)
+    value = read.result
     return value if isinstance(value, (list, tuple)) else ()
 
 
 def _violations(group: Sequence[Call]) -> Iterator[Violation]:
     asked = {_number(call): call for call in group if call.invoke.f == "configure"}
-    reads = [call for call in group if call.invoke.f == "read" and is_ok(call) and _parts(call)]
+    reads = [call for call in group if call.invoke.f == "read" and call.is_ok and _parts(call)]
     whole: list[Call] = []
     for read in reads:
         strange = [value for value in _parts(read) if not _is_possible(_writer(asked, value), read)]
@@ -150,13 +138,13 @@ def _writer(asked: dict[int, Call], value: Any) -> Call | None:
 
 def _is_possible(call: Call | None, read: Call) -> bool:
     """Whether a read can have seen (a part of) a configuration."""
-    return call is not None and not is_failed(call) and call.invoke.time <= ends(read)
+    return call is not None and not call.is_failed and call.invoke.time <= read.end
 
 
 def _nowhere(read: Call, value: Any, call: Call | None) -> Violation:
     if call is None:
         why = "which nobody asked for"
-    elif is_failed(call):
+    elif call.is_failed:
         why = f"which {who(call)} was told had not been written"
     else:
         why = f"which {who(call)} asked for only later"
@@ -174,7 +162,7 @@ def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
         f"{who(read)} read {wording.value(parts)} of key {read.invoke.key}, where part "
         f"{part} had never been written, so no configuration was ready"
     )
-    core = tuple(call for call in asked.values() if call.invoke.time <= ends(read))[:1]
+    core = tuple(call for call in asked.values() if call.invoke.time <= read.end)[:1]
     forces = tuple(edge(read, call, "rw", f"part {part} is nothing yet") for call in core)
     return Violation(EARLY, read, core, forces, text)
 
@@ -200,8 +188,8 @@ def _mix(read: Call, asked: dict[int, Call]) -> Violation:
 def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
     """Reads older than the newest configuration that their session had seen before."""
     newest: dict[Any, Call] = {}
-    written = [call for call in asked.values() if is_ok(call)]
-    for call in sorted((*whole, *written), key=ends):
+    written = [call for call in asked.values() if call.is_ok]
+    for call in by_end((*whole, *written)):
         assert call.completion is not None
         session = call.completion.session
         if session is UNSET:
@@ -209,7 +197,7 @@ def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violati
         before = newest.get(session)
         if before is None or _config(call) >= _config(before):
             newest[session] = call
-        elif call.invoke.f == "read" and ends(before) <= call.invoke.time:
+        elif call.invoke.f == "read" and before.end <= call.invoke.time:
             yield _older(call, before, asked, f"its session had seen {_config(before)} before")
 
 
@@ -233,7 +221,7 @@ def _older(read: Call, before: Call, asked: dict[int, Call], why: str) -> Violat
 
 def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
     ready = sorted(
-        (_position(call), n) for n, call in asked.items() if is_ok(call) and _position(call)
+        (_position(call), n) for n, call in asked.items() if call.is_ok and _position(call)
     )
     places = [place for place, _ in ready]
     for read in filter(_position, whole):

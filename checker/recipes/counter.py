@@ -21,21 +21,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
-from weaklink.checker.violation import (
-    Violation,
-    by_key,
-    edge,
-    ends,
-    greatest_before,
-    is_ok,
-    is_unsure,
-    judged,
-    number,
-    position,
-    returned,
-    who,
-    zxid,
-)
+from weaklink.checker.calls import by_end, by_key, greatest_before, number
+from weaklink.checker.violation import Violation, edge, judged, who, zxid
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Edge, Result
 from weaklink.harness.history import Call, History
 
@@ -68,9 +55,9 @@ class Count:
             total += max(map(_value, seen), default=0)
         asked = [call for call in calls if call.invoke.f == "increment"]
         data: dict[str, Any] = {
-            "made": sum(map(is_ok, asked)),
-            "unknown": sum(map(is_unsure, asked)),
-            "reads": sum(is_ok(call) for call in calls if call.invoke.f == "read"),
+            "made": sum(call.is_ok for call in asked),
+            "unknown": sum(call.is_unsure for call in asked),
+            "reads": sum(call.is_ok for call in calls if call.invoke.f == "read"),
             "total": total,
         }
         return judged(history, violations, HEADLINES, data, _missing(calls))
@@ -78,20 +65,20 @@ class Count:
 
 def _missing(calls: Iterable[Call]) -> str | None:
     """What is missing to judge by, in words."""
-    oks = [call for call in calls if is_ok(call)]
+    oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "increment" for call in oks):
         return "nothing was incremented"
     if any(_value(call) < (call.invoke.f == "increment") for call in oks) or any(
-        number(returned(call)) is None for call in oks
+        number(call.result) is None for call in oks
     ):
         return "an operation does not say the counter's value"
-    if any(position(call) is None for call in oks):
+    if any(call.position is None for call in oks):
         return "an operation says no zxid"
     return None
 
 
 def _value(call: Call) -> int:
-    return number(returned(call)) or 0
+    return number(call.result) or 0
 
 
 def _increments(group: Sequence[Call]) -> list[Call]:
@@ -102,8 +89,8 @@ def _increments(group: Sequence[Call]) -> list[Call]:
 
 def _answered(group: Sequence[Call]) -> list[Call]:
     """All that say a value, by the time of their return."""
-    oks = [call for call in group if is_ok(call) and number(returned(call)) is not None]
-    return sorted(oks, key=ends)
+    oks = [call for call in group if call.is_ok and number(call.result) is not None]
+    return by_end(oks)
 
 
 # N1 and N2
@@ -113,8 +100,8 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
     for one, other in pairwise(increments):
         if _value(one) != _value(other):
             continue
-        a, b = sorted((one, other), key=lambda call: position(call) or 0)
-        at, after = zxid(position(a)), zxid(position(b))
+        a, b = sorted((one, other), key=lambda call: call.position or 0)
+        at, after = zxid(a.position), zxid(b.position)
         value = _value(a)
         text = (
             f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at zxid {at} and "
@@ -130,7 +117,7 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
 
 def _zxids(seen: Sequence[Call]) -> Iterator[Violation]:
     """Increments and reads by zxid; at one zxid the increment comes first: it made that state."""
-    placed = [(place, call) for call in seen if (place := position(call)) is not None]
+    placed = [(place, call) for call in seen if (place := call.position) is not None]
     top: tuple[int, Call] | None = None
     for place, call in sorted(placed, key=lambda entry: (entry[0], entry[1].invoke.f == "read")):
         if top is None or _fits(call, top[1], same=place == top[0]):
@@ -153,7 +140,7 @@ def _is_duplicate(call: Call, other: Call) -> bool:
 
 
 def _unfit(call: Call, before: Call) -> Violation:
-    at, there = zxid(position(call)), zxid(position(before))
+    at, there = zxid(call.position), zxid(before.position)
     text = (
         f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key} at zxid {at}, "
         f"though {who(before)} had {_verb(before)} {_value(before)} at zxid {there}"
@@ -209,21 +196,21 @@ def _unmade(
 ) -> Iterator[Violation]:
     """The first value that nobody can have made. Whoever names no value may have made any: since a
     higher value is first seen no earlier than a lower one, it is enough to count them."""
-    unsure = [c for c in group if c.invoke.f == "increment" and is_unsure(c)]
+    unsure = [c for c in group if c.invoke.f == "increment" and c.is_unsure]
     named: dict[int, Call] = {}
     for call in reversed(unsure):
-        if (value := number(returned(call))) is not None:
+        if (value := number(call.result)) is not None:
             named[value] = call  # of several the first that was asked for
-    free = sorted(c.invoke.time for c in unsure if number(returned(c)) is None)
+    free = sorted(c.invoke.time for c in unsure if number(c.result) is None)
     values = set(map(_value, increments))
     used = 0
     for value, first in _firsts(seen):
         if value in values:
             continue
-        if value in named and named[value].invoke.time <= ends(first):
+        if value in named and named[value].invoke.time <= first.end:
             continue
         used += 1
-        if used > bisect_right(free, ends(first)):
+        if used > bisect_right(free, first.end):
             yield _nobody(value, first, increments)
             return
 
@@ -268,9 +255,9 @@ class Retries:
         be; where all is well, a `statement` that says so."""
         increments = [call for call in history.calls if call.invoke.f == "increment"]
         counts = [
-            number(returned(call)) or 0
+            number(call.result) or 0
             for call in history.calls
-            if call.invoke.f == "requests" and is_ok(call)
+            if call.invoke.f == "requests" and call.is_ok
         ]
         n, requests = len(increments), sum(counts)
         data: dict[str, Any] = {
@@ -280,7 +267,7 @@ class Retries:
             "fewest": 2 * n,
             "most": most(n),
         }
-        oks = sum(map(is_ok, increments))
+        oks = sum(call.is_ok for call in increments)
         if not n or oks < n:
             return Result(UNKNOWN, f"{oks} of {n} increments came out ok", data)
         if len(counts) < n:

@@ -35,7 +35,7 @@ from weaklink.checker.recipes.lock import (
     two,
     went_back,
 )
-from weaklink.checker.violation import Violation, edge, ends, is_failed, is_ok, judged, zxid
+from weaklink.checker.violation import Violation, edge, judged, zxid
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.history import Call, History
@@ -111,7 +111,7 @@ def _went_on(group: Sequence[Section]) -> Iterator[Violation]:
     for section in group:
         for call in section.writes:
             done = call.completion
-            if not is_ok(call) or done is None or section.session is None:
+            if not call.is_ok or done is None or section.session is None:
                 continue
             if done.session is UNSET or done.session == section.session:
                 continue
@@ -135,7 +135,7 @@ def _figures(sections: Sequence[Section]) -> dict[str, Any]:
         "resigned": sum(section.freed_at is not None for section in sections),
         "died": sum(section.lost for section in sections),
         "stopped": sum(any(map(_is_stopped, section.writes)) for section in sections),
-        "written": sum(map(is_ok, writes)),
+        "written": sum(call.is_ok for call in writes),
         "refused": sum(map(is_refused, writes)),
         "vacant_ns": {
             "count": len(gaps),
@@ -147,7 +147,7 @@ def _figures(sections: Sequence[Section]) -> dict[str, Any]:
 
 def _is_stopped(call: Call) -> bool:
     """Whether a leader was told to write and did not lead any more."""
-    return is_failed(call) and not is_refused(call)
+    return call.is_failed and not is_refused(call)
 
 
 def _vacant(group: Sequence[Section]) -> Iterator[Nanos]:
@@ -160,7 +160,7 @@ def _vacant(group: Sequence[Section]) -> Iterator[Nanos]:
 def _last_sign(section: Section) -> Nanos:
     """When a leader was last known to do something: to be told that it leads, or that a write was
     done, or to die."""
-    seen = [section.start, *(ends(call) for call in section.writes if is_ok(call))]
+    seen = [section.start, *(call.end for call in section.writes if call.is_ok)]
     if section.lost and section.until is not None:
         seen.append(section.until)
     return max(seen)

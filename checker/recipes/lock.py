@@ -27,26 +27,9 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
+from weaklink.checker.calls import by_key, greatest_before, name_of, number, number_in
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import (
-    Violation,
-    anomaly,
-    by_key,
-    code,
-    edge,
-    ends,
-    fields,
-    greatest_before,
-    is_failed,
-    is_ok,
-    judged,
-    name_of,
-    number,
-    position,
-    returned,
-    who,
-    zxid,
-)
+from weaklink.checker.violation import Violation, anomaly, edge, judged, who, zxid
 from weaklink.harness.clock import Nanos, duration, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Edge, Result
 from weaklink.harness.fault_interval import bands
@@ -117,7 +100,7 @@ class Section(Struct):
     @property
     def start(self) -> Nanos:
         """When the holder was told."""
-        return ends(self.acquire)
+        return self.acquire.end
 
     @property
     def session(self) -> Any:
@@ -128,7 +111,7 @@ class Section(Struct):
     @property
     def freed_at(self) -> int | None:
         """The zxid at which the holder itself deleted its znode, where that is known."""
-        return position(self.release) if self.release and is_ok(self.release) else None
+        return self.release.position if self.release and self.release.is_ok else None
 
 
 def sections(history: History, speech: Speech = LOCK) -> list[Section]:
@@ -139,7 +122,7 @@ def sections(history: History, speech: Speech = LOCK) -> list[Section]:
         op, done = call.invoke, call.completion
         place = (op.process, _hashable(op.key))
         current = held.get(place)
-        if op.f == speech.takes and is_ok(call):
+        if op.f == speech.takes and call.is_ok:
             current = held[place] = _section(call)
             acquired.append(current)
         elif current is not None and op.f == "write":
@@ -161,11 +144,11 @@ def _order(call: Call) -> tuple[int, int]:
 
 
 def _section(call: Call) -> Section:
-    return Section(call, _token(call), position(call), [], [])
+    return Section(call, _token(call), call.position, [], [])
 
 
 def _token(acquire: Call) -> int | None:
-    return number(fields(acquire).get("token"))
+    return number_in(acquire, "token")
 
 
 def _hashable(key: Any) -> Any:
@@ -177,7 +160,7 @@ def _hashable(key: Any) -> Any:
 def is_refused(call: Call) -> bool:
     """Whether the guard turned a write away."""
     done = call.completion
-    return done is not None and is_failed(call) and code(done.error) == "refused"
+    return done is not None and call.is_failed and done.code == "refused"
 
 
 class Lock:
@@ -213,7 +196,7 @@ def _figures(sections: Sequence[Section]) -> dict[str, Any]:
     writes = [call for section in sections for call in section.writes]
     return {
         "acquired": len(sections),
-        "written": sum(map(is_ok, writes)),
+        "written": sum(call.is_ok for call in writes),
         "refused": sum(map(is_refused, writes)),
         "overlapping": sum(_overlapping(group) for group in by_lock(sections)),
     }
@@ -254,7 +237,7 @@ class Atomicity:
 
 
 def _values(call: Call) -> Sequence[Any]:
-    value = returned(call) if is_ok(call) else ()
+    value = call.result if call.is_ok else ()
     return value if isinstance(value, (list, tuple)) else ()
 
 
@@ -263,14 +246,14 @@ def _is_torn(values: Sequence[Any]) -> bool:
 
 
 def _repaired(history: History) -> int:
-    repairs = (call for call in history.calls if call.invoke.f == "repair" and is_ok(call))
-    return sum(number(returned(call)) or 0 for call in repairs)
+    repairs = (call for call in history.calls if call.invoke.f == "repair" and call.is_ok)
+    return sum(number(call.result) or 0 for call in repairs)
 
 
 def _result(history: History, data: dict[str, Any], section: Section, read: Call) -> Result:
     values = _values(read)
     writers = _writers(history, read)
-    left = [call for call in writers if not is_ok(call)]
+    left = [call for call in writers if not call.is_ok]
     who = f"process {read.invoke.process}, which held the lock with token {zxid(section.token)}"
     text = f"half-done work: {who}, read {list(values)}"
     edges: list[Edge] = [edge(section.acquire, read, "rt", "held the lock")]
@@ -365,7 +348,7 @@ class Messages:
         they are the same, a `statement` that says so."""
         done = [c for c in history.calls if c.invoke.f in ("acquire", "release")]
         n = len({call.invoke.process for call in done})
-        oks = list(filter(is_ok, done))
+        oks = [call for call in done if call.is_ok]
         requests = sum(_count(call, "requests") for call in oks)
         events = sum(op.process == WATCH and op.f == WATCH for op in history.ops)
         expected = messages(self._kind, n)
@@ -408,7 +391,7 @@ def messages(kind: str, n: int) -> int:
 
 def _count(call: Call, name: str) -> int:
     """How many requests or events an operation says that it took."""
-    return number(fields(call).get(name)) or 0
+    return number_in(call, name) or 0
 
 
 Span = tuple[Nanos, Nanos]
@@ -566,10 +549,10 @@ def lacks(sections: Sequence[Section], speech: Speech) -> str | None:
     if any(section.token is None for section in sections):
         what = f"{'an' if speech.takes[0] in 'aeiou' else 'a'} {speech.takes}"
         return f"{what} says no token, so the order of the holders is not known"
-    writes = [call for section in sections for call in section.writes if is_ok(call)]
+    writes = [call for section in sections for call in section.writes if call.is_ok]
     if not writes:
         return "nothing was written by a holder"
-    if any(position(call) is None for call in writes):
+    if any(call.position is None for call in writes):
         return "a write says no zxid, so the order of the writes is not known"
     return None
 
@@ -644,7 +627,7 @@ def stale(group: Sequence[Section], speech: Speech, *, guarded: bool) -> Iterato
         (at, 0, section, call)
         for section in group
         for call in section.writes
-        if is_ok(call) and (at := position(call)) is not None
+        if call.is_ok and (at := call.position) is not None
     ]
     if not guarded:  # at its own zxid a write is part of the state in which the next one held it
         events += [(s.held_at, 1, s, s.acquire) for s in group if s.held_at is not None]
@@ -659,7 +642,7 @@ def stale(group: Sequence[Section], speech: Speech, *, guarded: bool) -> Iterato
 
 def _overtaken(speech: Speech, old: Section, late: Call, new: Section, before: Call) -> Violation:
     a, b = zxid(old.token), zxid(new.token)
-    at, after = zxid(position(late)), zxid(position(before))
+    at, after = zxid(late.position), zxid(before.position)
     if before is new.acquire:
         did = f"{who(before)} had {speech.had} with token {b} since zxid {after}"
     else:

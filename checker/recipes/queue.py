@@ -24,24 +24,9 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
+from weaklink.checker.calls import answered, by_end, by_key, greatest_before, number
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import (
-    Violation,
-    by_key,
-    code,
-    edge,
-    ends,
-    greatest_before,
-    is_failed,
-    is_ok,
-    is_unsure,
-    judged,
-    number,
-    position,
-    returned,
-    who,
-    zxid,
-)
+from weaklink.checker.violation import Violation, edge, judged, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -80,9 +65,9 @@ class Queue:
             ]
             violations += [*_out_of_order([*puts, *takes]), *_lost(puts, group)]
         data: dict[str, Any] = {
-            "put": sum(is_ok(call) for call in calls if call.invoke.f == "put"),
-            "taken": sum(is_ok(call) for call in calls if call.invoke.f == "take"),
-            "unknown": sum(map(is_unsure, calls)),
+            "put": sum(call.is_ok for call in calls if call.invoke.f == "put"),
+            "taken": sum(call.is_ok for call in calls if call.invoke.f == "take"),
+            "unknown": sum(call.is_unsure for call in calls),
             "empty": sum(map(_is_empty, calls)),
         }
         return judged(history, violations, HEADLINES, data, _missing(calls))
@@ -90,15 +75,15 @@ class Queue:
 
 def _missing(calls: Sequence[Call]) -> str | None:
     """What is missing to judge by, in words."""
-    oks = [call for call in calls if is_ok(call)]
+    oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "take" for call in oks):
         return "nothing was taken"
     if any(_item(call) is None for call in oks):
         return "an operation does not say its item's number"
-    if any(position(call) is None for call in oks):
+    if any(call.position is None for call in oks):
         return "an operation says no zxid"
     for group in by_key(calls):
-        last = max((ends(call) for call in group if call.invoke.f == "put"), default=0)
+        last = max((call.end for call in group if call.invoke.f == "put"), default=0)
         if not any(_is_empty(call) and call.invoke.time >= last for call in group):
             return f"queue {group[0].invoke.key} was not drained"
     return None
@@ -106,13 +91,13 @@ def _missing(calls: Sequence[Call]) -> str | None:
 
 def _is_empty(call: Call) -> bool:
     done = call.completion
-    is_refused = call.invoke.f == "take" and is_failed(call)
-    return is_refused and done is not None and code(done.error) == EMPTY
+    is_refused = call.invoke.f == "take" and call.is_failed
+    return is_refused and done is not None and done.code == EMPTY
 
 
 def _item(call: Call) -> int | None:
     """The number of the item that a call is about."""
-    value = returned(call)
+    value = call.result
     return number(value[0]) if isinstance(value, (list, tuple)) and len(value) == 2 else None
 
 
@@ -123,7 +108,7 @@ def _number(call: Call) -> int:
 
 def _value(call: Call) -> Any:
     """What was put, or is said to have been taken."""
-    value = returned(call)
+    value = call.result
     if call.invoke.f == "put":
         return call.invoke.value
     return value[1] if isinstance(value, (list, tuple)) and len(value) == 2 else None
@@ -131,12 +116,12 @@ def _value(call: Call) -> Any:
 
 def _position(call: Call) -> int:
     """The zxid of a call's completion; 0 where it says none."""
-    return position(call) or 0
+    return call.position or 0
 
 
 def _answered(group: Sequence[Call], f: str) -> list[Call]:
     """The calls of `f` that came out ok and say their item, by zxid."""
-    calls = [c for c in group if c.invoke.f == f and is_ok(c) and _item(c) is not None]
+    calls = [c for c in group if c.invoke.f == f and c.is_ok and _item(c) is not None]
     return sorted(calls, key=lambda call: (_position(call), call.invoke.index))
 
 
@@ -150,7 +135,7 @@ def _action(call: Call) -> str:
 
 def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
     first: dict[Any, Call] = {}
-    for take in sorted(takes, key=ends):
+    for take in by_end(takes):
         for name in (("number", _item(take)), ("value", str(_value(take)))):
             other = first.setdefault(name, take)
             if other is take:
@@ -170,21 +155,21 @@ def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
 
 def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
     asked = {str(call.invoke.value): call for call in group if call.invoke.f == "put"}
-    highest_before = greatest_before(filter(is_ok, asked.values()), _number)
+    highest_before = greatest_before(answered(asked.values(), "put"), _number)
     for take in takes:
         put = asked.get(str(_value(take)))
         if put is None:
             why = "which nobody put"
-        elif is_failed(put):
+        elif put.is_failed:
             why = f"though {who(put)} was told that it was not put"
-        elif put.invoke.time > ends(take):
+        elif put.invoke.time > take.end:
             why = f"which {who(put)} put only later"
-        elif is_ok(put) and _item(put) != _item(take):
+        elif put.is_ok and _item(put) != _item(take):
             why = f"though {who(put)} had put it as item {_item(put)}"
-        elif is_ok(put) and 0 < _position(take) <= _position(put):
+        elif put.is_ok and 0 < _position(take) <= _position(put):
             at, there = zxid(_position(take)), zxid(_position(put))
             why = f"at zxid {at}, though {who(put)} put it only at zxid {there}"
-        elif is_unsure(put) and (top := highest_before(put)) and _number(top) > _number(take):
+        elif put.is_unsure and (top := highest_before(put)) and _number(top) > _number(take):
             why = f"though item {_number(top)} had been put before {who(put)} put it"
         else:
             continue
@@ -223,7 +208,7 @@ def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Zxids against real time: one that was called after another had returned comes after it."""
     first: Call | None = None  # of those with higher zxids, the first that returned
     for call in sorted(filter(_position, calls), key=_position, reverse=True):
-        if first is not None and ends(first) < call.invoke.time:
+        if first is not None and first.end < call.invoke.time:
             there, at = zxid(_position(first)), zxid(_position(call))
             text = (
                 f"{who(call)} {_action(call)} at zxid {at}, though {who(first)} had {_verb(first)} "
@@ -234,7 +219,7 @@ def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
                 edge(call, first, "order", f"{at}, then {there}"),
             )
             yield Violation(ORDER, call, (first,), forces, text)
-        if first is None or ends(call) < ends(first):
+        if first is None or call.end < first.end:
             first = call
 
 
@@ -245,17 +230,17 @@ def _lost(puts: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
     """Items that must have been there when a take went past them: since when a take of each may
     have happened, against what shows that it was gone."""
     called = _called(group)
-    taken = {_item(call): call for call in group if call.invoke.f == "take" and is_ok(call)}
+    taken = {_item(call): call for call in group if call.invoke.f == "take" and call.is_ok}
     takes = [call for call in group if call.invoke.f == "take"]
-    empties = sorted((c for c in takes if _is_empty(c)), key=ends)
-    higher = _firsts([c for c in takes if is_ok(c) and _item(c) is not None])
+    empties = by_end(c for c in takes if _is_empty(c))
+    higher = _firsts([c for c in takes if c.is_ok and _item(c) is not None])
     for put in puts:
         item = _item(put)
         since = min(called.get(item, FOREVER), called.get(None, FOREVER))
-        past = [c for c in empties if c.invoke.time > ends(put)][:1]
+        past = [c for c in empties if c.invoke.time > put.end][:1]
         past += higher(item or 0)
-        for gone in sorted(past, key=ends)[:1]:
-            if since > ends(gone):
+        for gone in by_end(past)[:1]:
+            if since > gone.end:
                 yield _passed(put, gone)
                 break
         else:
@@ -289,7 +274,7 @@ def _called(group: Iterable[Call]) -> dict[int | None, int]:
     outcome that do not say their item."""
     called: dict[int | None, int] = {}
     for call in group:
-        if call.invoke.f == "take" and (is_ok(call) or is_unsure(call)):
+        if call.invoke.f == "take" and (call.is_ok or call.is_unsure):
             called.setdefault(_item(call), call.invoke.time)
     return called
 
@@ -300,7 +285,7 @@ def _firsts(takes: Sequence[Call]) -> Callable[[int], list[Call]]:
     numbers = list(map(_number, order))
     best: list[Call] = []
     for call in reversed(order):
-        best.append(min(best[-1], call, key=ends) if best else call)
+        best.append(min(best[-1], call, key=lambda call: call.end) if best else call)
     best.reverse()
 
     def above(item: int) -> list[Call]:

@@ -8,7 +8,6 @@ from statistics import median
 from typing import Any
 
 from weaklink.checker.run.served import ANYWHERE, Clients, not_served_again
-from weaklink.checker.violation import ends, is_ok
 from weaklink.harness.clock import SECOND, Nanos, duration, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import bands
@@ -41,7 +40,7 @@ class Availability:
         start, and from its end, to the next ok (None: there was none), and for each f the longest
         time without an ok around its start and its end: what it took to recover. `without_ok` sums
         these up for each kind of fault and target: the median, the longest."""
-        oks = sorted(ends(call) for call in history.calls if is_ok(call))
+        oks = sorted(call.end for call in history.calls if call.is_ok)
         if not oks:
             return Result(UNKNOWN, "no operation was answered ok", {"ok": 0})
         faults = bands(history)

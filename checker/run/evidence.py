@@ -10,7 +10,6 @@ from msgspec import UNSET
 
 from weaklink.checker.recipes.lock import union
 from weaklink.checker.run.served import READS
-from weaklink.checker.violation import ends, is_ok
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Checker, Result
 from weaklink.harness.contracts.protocol import NodeId
@@ -95,7 +94,7 @@ class Required:
         faults = bands(history)
         without = minorities(faults, self._nodes)
         need = self._require.during_faults
-        oks = sorted(ends(call) for call in history.calls if is_ok(call))
+        oks = sorted(call.end for call in history.calls if call.is_ok)
         lacks = []
         for kind in dict.fromkeys(fault.kind for fault in faults):
             of_kind = [(fault.start, fault.end) for fault in faults if fault.kind == kind]

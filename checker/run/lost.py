@@ -11,16 +11,10 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.violation import anomaly, edge, ends, is_failed, is_ok, name_of
+from weaklink.checker.calls import name_of
+from weaklink.checker.violation import anomaly, edge
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.checker import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Anomaly,
-    Budget,
-    Result,
-)
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.history import Call, History
 
 
@@ -146,8 +140,8 @@ class _Elements:
 
     def add(self, key: str, element: Any, calls: Sequence[Call] = ()) -> None:
         """Count an element; of a missing one, `calls` are its add and the reads without it."""
-        time = ends(calls[0]) if calls else -1
-        if calls and (not self.first or time < ends(self.first[0])):
+        time = calls[0].end if calls else -1
+        if calls and (not self.first or time < self.first[0].end):
             self.first = calls
         self._elements.append((time, key, wording.value(element)))
 
@@ -167,19 +161,19 @@ class _Elements:
 def _keys(calls: Iterable[Call]) -> list[Key]:
     calls = list(calls)
     adds = [call for call in calls if call.invoke.f == "add"]
-    over = max(map(ends, adds), default=0)
+    over = max((call.end for call in adds), default=0)
     keys: dict[Hashable, Key] = {}
     for call in adds:
         key = keys.setdefault(name_of(call.invoke.key), Key(_name(call), {}, set(), set(), {}, {}))
         key.asked.add(call.invoke.value)
-        if is_ok(call):
+        if call.is_ok:
             key.acknowledged[call.invoke.value] = call
-        elif is_failed(call):
+        elif call.is_failed:
             key.refused.add(call.invoke.value)
     for call in calls:
         done = call.completion
         name = name_of(call.invoke.key)
-        if call.invoke.f != "elements" or done is None or not is_ok(call) or name not in keys:
+        if call.invoke.f != "elements" or done is None or not call.is_ok or name not in keys:
             continue
         seen = set(done.value or ())
         if len(seen) < len(done.value or ()):

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.violation import code, ends
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.fault_interval import bands, events
@@ -39,7 +38,7 @@ def is_served(call: Call) -> bool:
     done = call.completion
     if done is None or done.type == OK:
         return done is not None
-    why = str(code(done.error))
+    why = str(done.code)
     if why == "timeout":
         return done.f in WAITING
     if done.f in STEADY:
@@ -81,7 +80,7 @@ def not_served_again(history: History, clients: Clients, patience: Nanos) -> str
     why = f"the last fault was over at {show(over)}" if over else "there was no fault"
     if kinds := _silent(_by_f(history.calls), over, patience):
         since = max(kinds.values())
-        is_all = not any(ends(call) > since for call in history.calls if is_served(call))
+        is_all = not any(call.end > since for call in history.calls if is_served(call))
         what = "operation" if is_all else " or ".join(kinds)
         return f"no {what} was answered ok after {show(since)}, though {why}"
     begin = min((fault.start for fault in faults), default=history.end + 1)
@@ -94,7 +93,7 @@ def _by_f(calls: Iterable[Call]) -> dict[str, list[Call]]:
     """The calls for which a node was asked."""
     by_f: dict[str, list[Call]] = {}
     for call in calls:
-        if not (call.completion and code(call.completion.error) == NOT_ASKED):
+        if not (call.completion and call.completion.code == NOT_ASKED):
             by_f.setdefault(call.invoke.f, []).append(call)
     return by_f
 
@@ -105,7 +104,7 @@ def _silent(groups: Mapping[str, Sequence[Call]], over: Nanos, patience: Nanos) 
     silent = {}
     for name, calls in groups.items():
         served = [call for call in calls if is_served(call)]
-        last = max(map(ends, served), default=None)
+        last = max((call.end for call in served), default=None)
         if last is None:
             continue
         late = max(over, last) + patience
@@ -133,7 +132,7 @@ def _silent_nodes(
     by_node = {node: _by_f(calls) for node, calls in clients.by_node(history).items()}
 
     def serves(calls: Sequence[Call]) -> bool:
-        early = [is_served(call) for call in calls if ends(call) < begin]
+        early = [is_served(call) for call in calls if call.end < begin]
         return len(early) >= SOME and sum(early) > len(early) / 2
 
     asked = _by_f(call for call in history.calls if call.invoke.f not in WAITING)

@@ -6,7 +6,6 @@ from collections import Counter
 
 from msgspec import UNSET
 
-from weaklink.checker.violation import code
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import OK
@@ -31,7 +30,7 @@ class Stats:
             if done is not None and done.node is not UNSET and how == OK:
                 by_node[str(done.node)] += 1
             if done is not None and done.error is not UNSET:
-                by_error[str(code(done.error))] += 1
+                by_error[str(done.code)] += 1
         total: Counter[str] = Counter()
         for counts in by_f.values():
             total.update(counts)

@@ -18,7 +18,7 @@ from weaklink.checker.transactions.level import REPEATABLE, SERIALIZABLE, Level
 from weaklink.checker.transactions.observed import BREAKS, Flaw
 from weaklink.checker.transactions.parts import Parts, plain
 from weaklink.checker.transactions.proof import Proof, Step
-from weaklink.checker.violation import anomaly, edge, ends
+from weaklink.checker.violation import anomaly, edge
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
@@ -205,8 +205,8 @@ class Explanation:
         named = f"{called} ({meaning})" if meaning else title(called)
         sentence = f"{named}, so not {broken.name}: {text}{self._who()}"
         ids = {*self._named, *(txn for step, _ in steps for txn in (step.source, step.target))}
-        calls = sorted(map(self._call, ids), key=lambda call: (ends(call), call.invoke.index))
-        marked = max(map(self._call, suspects), key=lambda call: (ends(call), call.invoke.index))
+        calls = sorted(map(self._call, ids), key=lambda call: (call.end, call.invoke.index))
+        marked = max(map(self._call, suspects), key=lambda call: (call.end, call.invoke.index))
         others = [call for call in calls if call != marked]
         drawn = anomaly(self._history, marked, others, edges, sentence)
         plain = called.removesuffix("-realtime").removesuffix("-process")

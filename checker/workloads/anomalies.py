@@ -16,14 +16,13 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker import wording
+from weaklink.checker.calls import answered, by_end
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation, edge, ends, is_failed, is_ok, is_unsure, who
+from weaklink.checker.violation import Violation, edge, who
 from weaklink.checker.workloads.judge import (
     LISTED,
     Finding,
     Unfit,
-    answer,
-    answered,
     element,
     elements,
     in_order,
@@ -80,7 +79,7 @@ def _long_fork(calls: Sequence[Call]) -> Finding:
         return Finding(data, lacks=keys.repeated or "no read was answered")
     forks = [fork for some in keys.groups.values() for fork in _forks(some)]
     if forks:
-        data["forks"] = [[shown(answer(read.call)) for read in fork] for fork in forks[:LISTED]]
+        data["forks"] = [[shown(read.call.last) for read in fork] for fork in forks[:LISTED]]
         return Finding(data, _fork(*forks[0], keys.writers, len(forks)))
     overlap = sum(map(len, keys.groups)) > len(frozenset().union(*keys.groups))
     return Finding(
@@ -92,15 +91,15 @@ def _keys(calls: Sequence[Call]) -> _Keys:
     keys = _Keys({}, {})
     values: dict[Hashable, Any] = {}
     for call in calls:
-        parts = _parts(answer(call) if is_ok(call) else call.invoke)
+        parts = _parts(call.last if call.is_ok else call.invoke)
         if [f for f, _, _ in parts] == ["w"]:
-            if not is_failed(call):
+            if not call.is_failed:
                 key = element(parts[0][1])
                 if keys.writers.setdefault(key, call) is not call:
                     keys.repeated = f"key {wording.value(key)} was written more than once"
         elif any(f != "r" for f, _, _ in parts):
             raise Unfit(call.invoke, "a transaction reads a group of keys, or writes one key")
-        elif is_ok(call):
+        elif call.is_ok:
             saw = {element(key): value for _, key, value in parts if value is not None}
             for key, value in saw.items():
                 if values.setdefault(key, value) != value:
@@ -178,11 +177,11 @@ def _reversed(calls: Sequence[Call]) -> Finding:
             writes.setdefault(element(call.invoke.value), call)
     called = {value: write.invoke.time for value, write in writes.items()}
     acked = dict.fromkeys(writes, FOREVER)
-    for write in sorted(answered(calls, "write"), key=ends, reverse=True):
-        acked[element(write.invoke.value)] = ends(write)
+    for write in sorted(answered(calls, "write"), key=lambda call: call.end, reverse=True):
+        acked[element(write.invoke.value)] = write.end
     order = sorted(writes, key=acked.__getitem__)
     times = [acked[value] for value in order]
-    reads = sorted(answered(calls, "read"), key=ends)
+    reads = by_end(answered(calls, "read"))
     errors: list[dict[str, Any]] = []
     count, wrong = 0, None
     for read in reads:
@@ -197,7 +196,7 @@ def _reversed(calls: Sequence[Call]) -> Finding:
         count += 1
         if len(errors) < LISTED:
             missing = [value for value in order[:due] if value not in seen]
-            row = {name: v for name, v in shown(answer(read)).items() if name != "value"}
+            row = {name: v for name, v in shown(read.last).items() if name != "value"}
             errors.append(row | {"missing": in_order(missing), "expected-count": due})
             wrong = wrong or _unseen(read, writes[latest], missing[0], writes[missing[0]])
     data = {"errors": errors, "error-count": count}
@@ -236,10 +235,10 @@ class Sequential:
 
 
 def _sequential(calls: Sequence[Call]) -> Finding:
-    reads = [(call, *_keyed(answer(call))) for call in answered(calls, "read")]
+    reads = [(call, *_keyed(call.last)) for call in answered(calls, "read")]
     for call, _, parts in reads:
         if not isinstance(parts, (list, type(None))):
-            raise Unfit(answer(call), f"a read returns [key, [part, ...]], not {parts!r}")
+            raise Unfit(call.last, f"a read returns [key, [part, ...]], not {parts!r}")
     rows = [(call, key, parts or []) for call, key, parts in reads]
     bad = [row for row in rows if _is_bad(row[2])]
     data: dict[str, Any] = {
@@ -308,7 +307,7 @@ class Causal:
 
     def check(self, history: History, budget: Budget) -> Result:
         """`data` has the first `error`."""
-        if not any(map(is_ok, history.calls)):
+        if not any(call.is_ok for call in history.calls):
             return Result(UNKNOWN, "no operation was answered")
         judge_key = partial(_causal, details=history.details)
         return judge(history, budget, ("read-init", "read", "write"), judge_key)
@@ -321,13 +320,13 @@ def _causal(calls: Sequence[Call], details: Mapping[int, Mapping[str, Any]]) -> 
     has_links = False
     for call in calls:
         op = call.completion
-        if call.invoke.f == "write" and is_unsure(call):
+        if call.invoke.f == "write" and call.is_unsure:
             pending.append(call.invoke.value)
-        if op is None or not is_ok(call):
+        if op is None or not call.is_ok:
             continue
         link = details.get(op.index, {}).get("link", op.observed)  # our own clients say it there
         has_links |= link is not UNSET
-        before = None if last is None or answer(last).position is UNSET else answer(last).position
+        before = None if last is None or last.last.position is UNSET else last.last.position
         if link not in (UNSET, "init", before):
             error = f"is linked to {wording.value(link)}, not to {wording.value(before)}"
             return _broken(call, last, "wrong link", error)
@@ -373,7 +372,7 @@ def _write_skew(calls: Sequence[Call]) -> Finding:
     keys: dict[Hashable, list[Call]] = {}
     for call in calls:
         key, _ = _keyed(call.invoke)
-        keys.setdefault(element(key), []).extend([call] if is_ok(call) else [])
+        keys.setdefault(element(key), []).extend([call] if call.is_ok else [])
     illegal = {key: oks for key, oks in keys.items() if len(oks) > 1}
     count = Counter(map(len, keys.values()))
     data: dict[str, Any] = {

@@ -12,8 +12,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.checker import wording
-from weaklink.checker.violation import Violation, edge, ends, is_failed, who
-from weaklink.checker.workloads.judge import Finding, Unfit, answer, answered, judge, shown
+from weaklink.checker.calls import answered, by_end
+from weaklink.checker.violation import Violation, edge, who
+from weaklink.checker.workloads.judge import Finding, Unfit, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -65,7 +66,7 @@ class Bank:
         return judge(history, budget, ("transfer", "read"), self._judge)
 
     def _judge(self, calls: Sequence[Call]) -> Finding:
-        reads = sorted(answered(calls, "read"), key=ends)
+        reads = by_end(answered(calls, "read"))
         balances = [_balances(read) for read in reads]
         first = next(filter(None, balances), {})
         total = self._total
@@ -92,14 +93,14 @@ class Bank:
 
 def _balances(read: Call) -> dict[str, int | None]:
     """Balances by account; JSON has accounts as text. Raises Unfit where a read has none."""
-    value = answer(read).value
+    value = read.result
     if value is None:
         return {}
     if isinstance(value, (list, tuple)):
         value = _by_account(value)
     if not isinstance(value, dict) or not {int, type(None)}.issuperset(map(type, value.values())):
-        why = f"a read returns whole numbers by account, not {wording.value(answer(read).value)}"
-        raise Unfit(answer(read), why)
+        why = f"a read returns whole numbers by account, not {wording.value(read.result)}"
+        raise Unfit(read.last, why)
     return {str(account): balance for account, balance in value.items()}
 
 
@@ -152,7 +153,7 @@ def _by_type(errors: Sequence[Error]) -> dict[str, Any]:
 
 def _shown(error: Error) -> dict[str, Any]:
     field = {ACCOUNT: "unexpected", NULL: "nils", TOTAL: "total", NEGATIVE: "negative"}
-    op = shown(answer(error.read))
+    op = shown(error.read.last)
     return {"type": error.type, field[error.type]: error.detail, "op": op}
 
 
@@ -185,13 +186,13 @@ def _said(error: Error, total: int) -> str:
 
 def _fitting(error: Error, total: int, calls: Sequence[Call]) -> list[Call]:
     """The last transfers before the end of a read whose amount is the difference."""
-    amount, end = abs(error.detail - total), ends(error.read)
+    amount, end = abs(error.detail - total), error.read.end
     return [
         call
         for call in reversed(calls)
         if call.invoke.f == "transfer"
         and call.invoke.time <= end
-        and not is_failed(call)
+        and not call.is_failed
         and isinstance(call.invoke.value, dict)
         and call.invoke.value.get("amount") == amount
     ][:MOST_FITTING]

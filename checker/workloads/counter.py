@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 from typing import Any
 
-from weaklink.checker.violation import Violation, edge, ends, is_failed, who
-from weaklink.checker.workloads.judge import Finding, answer, answered, judge, number
+from weaklink.checker.calls import answered, by_end
+from weaklink.checker.violation import Violation, edge, who
+from weaklink.checker.workloads.judge import Finding, judge, number
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -30,19 +31,19 @@ class Counter:
 
 
 def _judge(calls: Sequence[Call]) -> Finding:
-    adds = [call for call in calls if call.invoke.f == "add" and not is_failed(call)]
+    adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
     acked = answered(adds, "add")
     more = _sum((number(add.invoke), add.invoke.time) for add in adds)
-    more_acked = _sum((number(add.invoke), ends(add)) for add in acked)
+    more_acked = _sum((number(add.invoke), add.end) for add in acked)
     less = _sum((-number(add.invoke), add.invoke.time) for add in adds)
-    less_acked = _sum((-number(add.invoke), ends(add)) for add in acked)
-    reads = sorted(answered(calls, "read"), key=ends)
+    less_acked = _sum((-number(add.invoke), add.end) for add in acked)
+    reads = by_end(answered(calls, "read"))
     rows = []
     for read in reads:
-        called, returned = read.invoke.time, ends(read) + 1  # what begins right then may count
+        called, returned = read.invoke.time, read.end + 1  # what begins right then may count
         lowest = more_acked(called) - less(returned)
         highest = more(returned) - less_acked(called)
-        rows.append([lowest, number(answer(read)), highest])
+        rows.append([lowest, number(read.last), highest])
     errors = [
         i for i, (lowest, value, highest) in enumerate(rows) if not lowest <= value <= highest
     ]
@@ -67,15 +68,15 @@ def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) ->
     if value > highest:
         text = f"{who(read)} read {value}, though at most {highest} can have been added by then"
         said = f"the counter is too high: it read {value}, but at most {highest} had been added"
-        adds = (call for call in calls if call.invoke.f == "add" and call.invoke.time <= ends(read))
-        failed = [add for add in adds if is_failed(add) and number(add.invoke) > 0]
+        adds = (call for call in calls if call.invoke.f == "add" and call.invoke.time <= read.end)
+        failed = [add for add in adds if add.is_failed and number(add.invoke) > 0]
         if value <= highest + sum(number(add.invoke) for add in failed):
             text += f", not counting {len(failed):,} failed add{'s' * (len(failed) > 1)}"
         return Violation("too high", read, (), (), text + more + could, said)
     text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
     said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
-    before = sorted(answered(calls, "add"), key=ends)
-    last = before[: bisect_right([ends(add) for add in before], read.invoke.time - 1)][-1:]
+    before = by_end(answered(calls, "add"))
+    last = before[: bisect_right([add.end for add in before], read.invoke.time - 1)][-1:]
     edges = [edge(add, read, "rt", "") for add in last]
     edges += [edge(read, add, "unseen", f"{value} is below {lowest}") for add in last]
     return Violation("too low", read, tuple(last), tuple(edges), text + more + could, said)

@@ -10,8 +10,9 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
+from weaklink.checker.calls import by_key
 from weaklink.checker.model import freeze
-from weaklink.checker.violation import Violation, anomaly, by_key, is_ok
+from weaklink.checker.violation import Violation, anomaly
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import Call, History
@@ -107,17 +108,6 @@ def _result(history: History, findings: dict[Any, Finding]) -> Result:
 # Operations, and what they say.
 
 
-def answered(calls: Iterable[Call], *fs: str) -> list[Call]:
-    """The calls of these operations that came out ok."""
-    return [call for call in calls if call.invoke.f in fs and is_ok(call)]
-
-
-def answer(call: Call) -> Op:
-    """The completion of a call that has one."""
-    assert call.completion is not None
-    return call.completion
-
-
 def element(value: Any) -> Hashable:
     """An element of a set or queue as something to look up."""
     return value if type(value) in _PLAIN else freeze(value)  # type: ignore[no-any-return]
@@ -125,14 +115,14 @@ def element(value: Any) -> Hashable:
 
 def elements(call: Call) -> Sequence[Hashable]:
     """The elements that a read returned; null is none. Raises Unfit for what is no list."""
-    value = answer(call).value
+    value = call.result
     asked = call.invoke.value
     if isinstance(asked, list) and asked[1:] == [None] and _is_keyed(value, asked[0]):
         raise Unfit(call.invoke, f"a {call.invoke.f} is asked with nothing{_SPLIT}")
     if value is None:
         return ()
     if not isinstance(value, (list, tuple, set, frozenset)):
-        raise Unfit(answer(call), f"a {call.invoke.f} returns a list, not {wording.value(value)}")
+        raise Unfit(call.last, f"a {call.invoke.f} returns a list, not {wording.value(value)}")
     return list(value) if _PLAIN.issuperset(map(type, value)) else [element(v) for v in value]
 
 

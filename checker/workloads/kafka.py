@@ -19,17 +19,9 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.violation import Violation, edge, ends, is_ok, who
-from weaklink.checker.workloads.judge import (
-    LISTED,
-    Finding,
-    Unfit,
-    answered,
-    element,
-    in_order,
-    judge,
-    shown,
-)
+from weaklink.checker.calls import answered, by_end
+from weaklink.checker.violation import Violation, edge, who
+from weaklink.checker.workloads.judge import LISTED, Finding, Unfit, element, in_order, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL, INFO, OK
@@ -448,9 +440,9 @@ def _emptied(logs: Logs, calls: Sequence[Call]) -> dict[str, Call]:
     for call in calls:
         process = call.invoke.process
         if call.invoke.f in ("assign", "subscribe"):
-            keys = call.invoke.value if is_ok(call) and call.invoke.f == "assign" else None
+            keys = call.invoke.value if call.is_ok and call.invoke.f == "assign" else None
             assigned[process] = list(map(str, keys or ()))
-        elif call.invoke.f == "poll" and is_ok(call):
+        elif call.invoke.f == "poll" and call.is_ok:
             last |= dict.fromkeys(assigned.get(process, ()), call)
     return {
         key: call for key, call in last.items() if not any(logs.by_call[id(call)].polled.values())
@@ -461,7 +453,7 @@ def _missing(unseen: Unseen, emptied: Mapping[str, Call]) -> Iterator[Error]:
     """Unseen messages that are lost: somebody polled to the end of the log after their send."""
     for key, messages in unseen.items():
         for value, send in messages:
-            if key in emptied and ends(send) < emptied[key].invoke.time:
+            if key in emptied and send.end < emptied[key].invoke.time:
                 text = f"nobody polled {_message(key, value)}, which {who(send)} had sent; "
                 text += f"{who(emptied[key])} then found nothing more"
                 yield Error("unseen", {}, (send, emptied[key]), text)
@@ -512,7 +504,7 @@ def _cycles(logs: Logs) -> Iterator[Error]:
 
 
 def _end(txn: Txn) -> int:
-    return ends(txn.call)
+    return txn.call.end
 
 
 def _around(graph: nx.DiGraph[int], group: set[int]) -> list[int]:
@@ -544,9 +536,9 @@ def _worst_lag(logs: Logs, calls: Sequence[Call]) -> dict[str, Any]:
                 tops[key].append((offset, _end(txn)))
     worst: dict[str, Any] = {"time": 0, "lag": 0}
     reached: dict[Any, dict[str, int]] = defaultdict(dict)
-    for call in sorted(calls, key=ends):
+    for call in by_end(calls):
         process, asked = call.invoke.process, logs.by_call.get(id(call))
-        if not is_ok(call):
+        if not call.is_ok:
             continue
         if call.invoke.f in ("assign", "subscribe"):
             known, keys = reached[process], map(str, call.invoke.value or ())

@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.violation import Violation, anomaly, is_ok, is_unsure, who
-from weaklink.checker.workloads.judge import Finding, answer, answered, judge, number
+from weaklink.checker.calls import answered
+from weaklink.checker.violation import Violation, anomaly, who
+from weaklink.checker.workloads.judge import Finding, judge, number
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness.contracts.checker import INVALID, VALID, Budget, Result
 from weaklink.harness.history import Call, History
@@ -33,7 +34,7 @@ class Answers:
         ]
         if not wrong:
             return Result(VALID, data={MALFORMED: 0})
-        first = answer(wrong[0])
+        first = wrong[0].last
         drawn = anomaly(history, wrong[0], (), (), f"node {first.node} {first.error[1]}")
         cause = f"line {history.line(first.index)}: node {first.node} {first.error[1]}"
         more = f" ({len(wrong) - 1:,} more such answers)" if len(wrong) > 1 else ""
@@ -75,12 +76,12 @@ class Echo:
 
 def _echoes(calls: Sequence[Call]) -> Finding:
     heard = answered(calls, "echo")
-    wrong = [call for call in heard if answer(call).value != call.invoke.value]
+    wrong = [call for call in heard if call.result != call.invoke.value]
     data = {"errors": len(wrong)}
     if not wrong:
         return Finding(data, lacks=None if heard else "nothing was echoed")
     first = wrong[0]
-    text = f"{who(first)} said {first.invoke.value!r} and heard {answer(first).value!r}"
+    text = f"{who(first)} said {first.invoke.value!r} and heard {first.result!r}"
     said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
     return Finding(data, Violation("wrong echo", first, (), (), text, said))
 
@@ -118,30 +119,26 @@ class LastSum:
 
 def _last_sums(calls: Sequence[Call]) -> Finding:
     adds = [call for call in calls if call.invoke.f == "add"]
-    known = sum(number(call.invoke) for call in adds if is_ok(call))
-    open_ = [number(call.invoke) for call in adds if is_unsure(call)]
+    known = sum(number(call.invoke) for call in adds if call.is_ok)
+    open_ = [number(call.invoke) for call in adds if call.is_unsure]
     lowest, sums = known, 1  # bit i: lowest + i may be the sum
     for amount in open_:
         sums |= sums << abs(amount)
         lowest += min(amount, 0)
     last = [call for call in answered(calls, "read") if call.invoke.node is not UNSET]
     wrong = [
-        call
-        for call in last
-        if (above := number(answer(call)) - lowest) < 0 or not sums >> above & 1
+        call for call in last if (above := number(call.last) - lowest) < 0 or not sums >> above & 1
     ]
     data = {
         "acceptable": [[lowest + a, lowest + b] for a, b in _runs(sums)],
-        "errors": [[answer(call).node, answer(call).value] for call in wrong],
+        "errors": [[call.last.node, call.result] for call in wrong],
     }
     if not wrong:
         return Finding(data, lacks=None if last else "nobody read the counter at the end")
     first = wrong[0]
     ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
-    text = (
-        f"{answer(first).node} answered {answer(first).value} at the end, and the sum is {ranges}"
-    )
-    said = f"the counter ended at {answer(first).value}, but the additions come to {ranges}"
+    text = f"{first.last.node} answered {first.result} at the end, and the sum is {ranges}"
+    said = f"the counter ended at {first.result}, but the additions come to {ranges}"
     return Finding(data, Violation("wrong sum", first, (), (), text, said))
 
 

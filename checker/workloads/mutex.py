@@ -7,20 +7,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.calls import greatest_before, number
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import (
-    Violation,
-    code,
-    edge,
-    ends,
-    greatest_before,
-    is_failed,
-    is_ok,
-    is_unsure,
-    number,
-    returned,
-    who,
-)
+from weaklink.checker.violation import Violation, edge, who
 from weaklink.checker.workloads.judge import Finding, judge
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import Budget, Result
@@ -38,7 +27,7 @@ class Held(Struct, frozen=True):
     @property
     def since(self) -> Nanos:
         """When the holder was told."""
-        return ends(self.acquire)
+        return self.acquire.end
 
 
 class Mutex:
@@ -82,11 +71,11 @@ class Mutex:
         open_: dict[Any, Call] = {}  # by process: what it holds the lock by
         for call in calls:
             process = call.invoke.process
-            if process in open_ and (call.invoke.f != "work" or is_unsure(call)):
+            if process in open_ and (call.invoke.f != "work" or call.is_unsure):
                 acquire = open_.pop(process)
-                if is_ok(call) or not self._sessions:
+                if call.is_ok or not self._sessions:
                     held.append(self._until(acquire, call.invoke.time))
-            if call.invoke.f == "acquire" and is_ok(call):
+            if call.invoke.f == "acquire" and call.is_ok:
                 open_[process] = call
         left = () if self._sessions else open_.values()
         return held + [self._until(acquire, FOREVER) for acquire in left]
@@ -114,9 +103,9 @@ class Mutex:
 def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> str | None:
     """Who may have taken the lock along, where it was refused to everybody afterwards."""
     last = held[-1].since
-    done = [call.completion for call in calls if is_failed(call) and call.invoke.time > last]
-    lost = [call for call in calls if is_unsure(call) and call.invoke.f != "work"]
-    if not lost or sum(op is not None and code(op.error) == "busy" for op in done) < STUCK:
+    done = [call.completion for call in calls if call.is_failed and call.invoke.time > last]
+    lost = [call for call in calls if call.is_unsure and call.invoke.f != "work"]
+    if not lost or sum(op is not None and op.code == "busy" for op in done) < STUCK:
         return None
     why = f"{who(lost[-1])} had no answer to its {lost[-1].invoke.f}, and may hold it for ever"
     return f"nobody got the lock after {show(last)}: {why}. Let it run out by itself, if it can"
@@ -150,7 +139,7 @@ def _not_grown(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
 
 
 def _token(acquire: Call) -> int | None:
-    return number(returned(acquire))
+    return number(acquire.result)
 
 
 def _stale(before: Call, call: Call, count: int) -> Violation:

@@ -7,33 +7,15 @@ from collections.abc import Hashable, Sequence
 from functools import partial
 from typing import Any
 
-from msgspec import UNSET
-
 from weaklink.checker import wording
-from weaklink.checker.violation import (
-    Violation,
-    code,
-    edge,
-    ends,
-    is_failed,
-    is_unsure,
-    returned,
-    who,
-)
-from weaklink.checker.workloads.judge import (
-    Finding,
-    answer,
-    answered,
-    element,
-    elements,
-    in_order,
-    judge,
-)
+from weaklink.checker.calls import answered, by_end
+from weaklink.checker.violation import Violation, edge, who
+from weaklink.checker.workloads.judge import Finding, element, elements, in_order, judge
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
 FS = ("enqueue", "dequeue", "drain")
-EMPTY = (UNSET, None, "empty", "exhausted")  # the errors of a dequeue that found nothing
+EMPTY = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
 
 Taken = tuple[Hashable, Call]
 
@@ -87,10 +69,10 @@ def _total(calls: Sequence[Call], *, duplicates: bool) -> Finding:
         return Finding(data, _twice(kinds["duplicated"], taken))
     if not lost:
         return Finding(data, lacks=None if acked else "nothing was put in")
-    if lacks := _may_be_elsewhere(lost.total(), calls, max(map(ends, acked))):
+    if lacks := _may_be_elsewhere(lost.total(), calls, max(call.end for call in acked)):
         return Finding(data, lacks=lacks)
-    unsure = [call for call in calls if call.invoke.f == "dequeue" and is_unsure(call)]
-    named = [element(value) for value in map(returned, unsure) if value is not None]
+    unsure = [call for call in calls if call.invoke.f == "dequeue" and call.is_unsure]
+    named = [element(call.result) for call in unsure if call.result is not None]
     lost -= Counter(named)
     if lost.total() <= len(unsure) - len(named):
         return Finding(data)
@@ -100,11 +82,11 @@ def _total(calls: Sequence[Call], *, duplicates: bool) -> Finding:
 def _taken(calls: Sequence[Call]) -> list[Taken]:
     """What came out, in the order in which it did."""
     taken: list[Taken] = []
-    for call in sorted(answered(calls, "dequeue", "drain"), key=ends):
+    for call in by_end(answered(calls, "dequeue", "drain")):
         if call.invoke.f == "drain":
             taken += [(value, call) for value in elements(call)]
-        elif answer(call).value is not None:
-            taken.append((element(answer(call).value), call))
+        elif call.result is not None:
+            taken.append((element(call.result), call))
     return taken
 
 
@@ -128,7 +110,7 @@ def _strange(value: Hashable) -> str:
 def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None:
     """Why values that did not come out need not be lost; `last`: when the last was put in."""
     missing = f"{lost:,} acknowledged value{'s' if lost > 1 else ''} never came out"
-    if any(call.invoke.f == "drain" and is_unsure(call) for call in calls):
+    if any(call.invoke.f == "drain" and call.is_unsure for call in calls):
         return f"{missing}, but a drain had no answer"
     if not any(call.invoke.time >= last and _found_nothing_more(call) for call in calls):
         return f"{missing}, but nobody emptied the queue after the last was put in"
@@ -139,9 +121,9 @@ def _found_nothing_more(call: Call) -> bool:
     done = call.completion
     if done is None or call.invoke.f == "enqueue":
         return False
-    if is_failed(call):
-        return call.invoke.f == "dequeue" and code(done.error) in EMPTY
-    return not is_unsure(call) and (call.invoke.f == "drain" or done.value is None)
+    if call.is_failed:
+        return call.invoke.f == "dequeue" and done.code in EMPTY
+    return not call.is_unsure and (call.invoke.f == "drain" or done.value is None)
 
 
 def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]) -> Violation:
@@ -171,12 +153,12 @@ class UnorderedQueue:
 
 
 def _unordered(calls: Sequence[Call]) -> Finding:
-    puts = [call for call in calls if call.invoke.f == "enqueue" and not is_failed(call)]
+    puts = [call for call in calls if call.invoke.f == "enqueue" and not call.is_failed]
     inside: Counter[Hashable] = Counter()
     taken = _taken(calls)
     place = 0
     for value, take in taken:
-        while place < len(puts) and puts[place].invoke.time <= ends(take):
+        while place < len(puts) and puts[place].invoke.time <= take.end:
             inside[element(puts[place].invoke.value)] += 1
             place += 1
         if not inside[value]:
@@ -193,7 +175,7 @@ def _nowhere(
 ) -> Violation:
     """Why a value cannot have been in the queue: who took it before, or put it in too late."""
     text = f"{who(take)} took {wording.value(value)}"
-    before = [other for v, other in taken if v == value and ends(other) <= ends(take)]
+    before = [other for v, other in taken if v == value and other.end <= take.end]
     puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
     if before[0] is not take:
         text += f", which {who(before[0])} had taken already"
@@ -208,7 +190,7 @@ def _nowhere(
         text += ", which nobody had put in"
         return Violation("value from nowhere", take, (), (), text, _strange(value))
     put = puts[0]
-    is_late = put.invoke.time > ends(take)
+    is_late = put.invoke.time > take.end
     text += f", which {who(put)} {'put in only later' if is_late else 'had failed to put in'}"
     order = [edge(put, take, "taken", wording.value(value))]
     order += [edge(take, put, "rt", "")] if is_late else []

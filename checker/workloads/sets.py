@@ -12,17 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.violation import Violation, edge, ends, who
-from weaklink.checker.workloads.judge import (
-    Finding,
-    answer,
-    answered,
-    element,
-    elements,
-    in_order,
-    judge,
-    shown,
-)
+from weaklink.checker.calls import answered, by_end
+from weaklink.checker.violation import Violation, edge, who
+from weaklink.checker.workloads.judge import Finding, element, elements, in_order, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.readers import edn
@@ -54,7 +46,7 @@ def _last_read(calls: Sequence[Call]) -> Finding:
     if not reads:
         counts = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
         return Finding(counts, lacks="the set was never read")
-    last = max(reads, key=ends)
+    last = max(reads, key=lambda call: call.end)
     seen = set(elements(last))
     lost = [e for e, add in acked.items() if e not in seen and _is_over(add, last)]
     kinds = {
@@ -81,7 +73,7 @@ def _is_over(call: Call, other: Call) -> bool:
     """Whether a call had returned when the other was made."""
     if call.invoke.process == other.invoke.process:
         return call.invoke.index < other.invoke.index
-    return ends(call) < other.invoke.time
+    return call.end < other.invoke.time
 
 
 def intervals(values: Collection[Any]) -> str:
@@ -145,7 +137,7 @@ class Element(Struct):
     @property
     def is_missed(self) -> bool:
         """Whether a read lacks it that was called after it was known."""
-        return bool(self.known and self.absent and ends(self.known) < self.absent.invoke.time)
+        return bool(self.known and self.absent and self.known.end < self.absent.invoke.time)
 
     @property
     def latency(self) -> int:
@@ -154,7 +146,7 @@ class Element(Struct):
         last = self.present if self.outcome == "lost" else self.absent
         if last is None or self.known is None:
             return 0
-        return max(0, last.invoke.time + 1 - ends(self.known)) // MS
+        return max(0, last.invoke.time + 1 - self.known.end) // MS
 
 
 def _asked(call: Call) -> tuple[int, int]:
@@ -200,15 +192,15 @@ def _elements(calls: Sequence[Call]) -> list[Element]:
         if call.invoke.f == "add":
             value = call.invoke.value
             attempted.setdefault(element(value), Element(value, None, None, None))
-    for add in sorted(answered(calls, "add"), key=ends):
+    for add in by_end(answered(calls, "add")):
         added = attempted[element(add.invoke.value)]
         added.known = added.known or add
     reads = answered(calls, "read")
     seen: set[Hashable] = set()
-    for read in sorted(reads, key=ends):
+    for read in by_end(reads):
         fresh = set(elements(read)) - seen
         for one in map(attempted.get, fresh):
-            if one is not None and (one.known is None or ends(read) < ends(one.known)):
+            if one is not None and (one.known is None or read.end < one.known.end):
                 one.known = read
         seen |= fresh
     last: Call | None = None
@@ -260,7 +252,7 @@ def _shown(one: Element) -> dict[str, Any]:
         "element": one.value,
         "outcome": one.outcome,
         "stable-latency": one.latency,
-        "known": shown(answer(one.known)),
+        "known": shown(one.known.last),
         "last-absent": shown(one.absent.invoke),
     }
 

@@ -44,7 +44,7 @@ from weaklink.harness.report.lanes import (
     placed,
 )
 from weaklink.harness.report.text import EARLY, beginning
-from weaklink.harness.report.words import at_time, clean, outcome
+from weaklink.harness.report.words import at_time, clean
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -185,7 +185,7 @@ class _Picture:
     def _bar(self, bar: Bar, y: float) -> None:
         index = bar.call.invoke.index
         is_core, is_wrong = index in self.core, index == self.anomaly.at
-        colour = OUTCOME_COLOURS[outcome(bar.call)]
+        colour = OUTCOME_COLOURS[bar.call.outcome]
         half = _BAR / 2 if is_core else _BAR / 2 - 3
         is_red = is_wrong or index in self.anomaly.alike
         edge, line = (RED, 2.6) if is_red else (INK, 1.1) if is_core else ("none", 0.0)
@@ -269,7 +269,7 @@ class _Picture:
     def _footer(self, drawn: int) -> None:
         axes, y = self.axes, self.lanes_bottom + 46
         x = self.left
-        kinds = {outcome(bar.call) for lane in self.lanes for bar in lane.bars}
+        kinds = {bar.call.outcome for lane in self.lanes for bar in lane.bars}
         for name in (name for name in OUTCOME_COLOURS if name in kinds):
             axes.add_patch(_patch(x, y - 4.5, 14, 9, OUTCOME_COLOURS[name], "none", 0))
             axes.text(x + 19, y, OUTCOME_WORDS[name], size=8, va="center", color=SOFT)

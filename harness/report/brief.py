@@ -39,7 +39,6 @@ from weaklink.harness.report.words import (
     clean,
     describe,
     node_of,
-    outcome,
     several,
     show_error,
     show_value,
@@ -245,12 +244,8 @@ def _time_of(
     said = _WHEN.search(stopped or first.partition("\n")[0])
     times = [duration(said[1].replace(" ", "")) + MS // 2] if said else []  # it was rounded
     if anomaly is not None and anomaly.at in calls:
-        times += [_end(calls[anomaly.at]), anomaly.until or 0]
+        times += [calls[anomaly.at].end, anomaly.until or 0]
     return max(times, default=history.end)
-
-
-def _end(call: Call) -> Nanos:
-    return (call.completion or call.invoke).time
 
 
 def _also(check: str, wrong: Mapping[str, Judged]) -> tuple[str, ...]:
@@ -281,11 +276,11 @@ def _operations(
                 node=node_of(call),
                 key="" if call.invoke.key is UNSET else show_value(call.invoke.key),
                 what=_in_full(call),
-                outcome=outcome(call),
+                outcome=call.outcome,
                 when=within(call),
                 position=places.get(i) or ("" if position in (UNSET, None) else _at(position)),
                 wrong=wrong if i in (anomaly.at, *anomaly.alike) else "",
-                moment=_moment(history, faults, call.invoke.time, _end(call)),
+                moment=_moment(history, faults, call.invoke.time, call.end),
             )
         )
     return tuple(told)
@@ -313,7 +308,7 @@ def _in_full(call: Call) -> str:
         )
         said = f"{asked}{'' if value == call.invoke.value else '→ '}{show_value(value, WIDE // 2)}"
     error = "" if done is None or done.error is UNSET else f" {show_value(done.error, WIDE)}"
-    return f"{clean(call.invoke.f)} {said} {_SIGNS[outcome(call)]}{error}"
+    return f"{clean(call.invoke.f)} {said} {_SIGNS[call.outcome]}{error}"
 
 
 def _contradiction(
@@ -370,11 +365,8 @@ def _errors(history: History) -> tuple[str, ...]:
     for call in history.calls:
         done = call.completion
         if done is not None and done.type != OK:
-            error = (
-                done.error[0] if isinstance(done.error, list | tuple) and done.error else done.error
-            )
             through = f" through {node_of(call)}" if node_of(call) else ""
-            why = "no reason" if error is UNSET else show_error(error, 80)
+            why = "no reason" if done.error is UNSET else show_error(done.code, 80)
             times.setdefault(f"{clean(done.f)}{through}: {why}", []).append(done.time)
     return tuple(
         f"{what} ({several(len(at), 'operation')}, {at_time(min(at))} to {at_time(max(at))})"

@@ -26,7 +26,6 @@ from weaklink.harness.report.words import (
     describe,
     exact,
     node_of,
-    outcome,
     show_error,
     show_value,
     who,
@@ -137,7 +136,7 @@ def _small_print(anomaly: Anomaly, chosen: Chosen, source: Source) -> list[tuple
     facts = []
     call = source.calls.get(anomaly.at)
     if call is not None and source.timed:
-        done = call.completion or call.invoke
+        done = call.last
         facts.append(("first error at", exact(done.time)))
     size = len(anomaly.core) + anomaly.more
     last = f", of which the last {len(anomaly.core)} are shown" if anomaly.more else ""
@@ -315,7 +314,7 @@ def _item(
         lane=place[op.process],
         start=op.time,
         end=end_of(call),
-        outcome=outcome(call),
+        outcome=call.outcome,
         text=describe(call),
         facts=(*_facts(call), *([("place", clean(where))] if where else ())),
         core=rank.get(op.index, 0),
@@ -486,7 +485,7 @@ def overview(calls: Iterable[Call], end: Nanos) -> Overview:
     counts = {name: [0] * BINS for name in ("ok", "info", "fail")}
     for call in calls:
         place = min(max(call.invoke.time, 0) * BINS // end, BINS - 1)
-        counts[outcome(call)][place] += 1
+        counts[call.outcome][place] += 1
     return Overview(0, end, *(tuple(counts[name]) for name in ("ok", "info", "fail")))
 
 

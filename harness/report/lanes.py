@@ -14,7 +14,7 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.canvas import width
-from weaklink.harness.report.words import READS, describe, node_of, outcome, show_value
+from weaklink.harness.report.words import READS, describe, node_of, show_value
 
 MAX_LANES, MAX_OPS, MAX_CORE = 11, 70, 12
 SIZE = 9.0  # points, of a bar's words
@@ -111,7 +111,7 @@ def with_room(
 
 def is_idle(call: Call) -> bool:
     """Whether a call is a read that got no answer."""
-    return call.invoke.f in (*READS, "elements") and outcome(call) != OK
+    return call.invoke.f in (*READS, "elements") and call.outcome != OK
 
 
 def is_within(call: Call, window: tuple[Nanos, Nanos]) -> bool:
@@ -129,7 +129,7 @@ def distance(call: Call, time: Nanos) -> Nanos:
 def end_of(call: Call) -> Nanos | None:
     """The time when a call returned; None where its outcome is unknown, since it may take effect at
     any time."""
-    return call.completion.time if call.completion and outcome(call) != "info" else None
+    return call.completion.time if call.completion and call.outcome != "info" else None
 
 
 def lanes(

@@ -15,7 +15,7 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.report.canvas import OUTCOME_WORDS, drawing, save
 from weaklink.harness.report.colour import OUTCOME_COLOURS
 from weaklink.harness.report.panels import label, panels
-from weaklink.harness.report.words import clean, outcome, several
+from weaklink.harness.report.words import clean, several
 from weaklink.harness.unavailability import Outage, Stall, stalls
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ def kinds(calls: Sequence[Call]) -> list[Kind]:
 
 
 def _kind(f: str, calls: Sequence[Call]) -> Kind:
-    pairs = [(c.invoke.time, c.completion.time, outcome(c)) for c in calls if c.completion]
+    pairs = [(c.invoke.time, c.completion.time, c.outcome) for c in calls if c.completion]
     start = np.array([p[0] for p in pairs], np.float64)
     end = np.array([p[1] for p in pairs], np.float64)
     return Kind(f, start / SECOND, np.maximum(end - start, 1.0), np.array([p[2] for p in pairs]))

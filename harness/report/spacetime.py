@@ -20,7 +20,7 @@ from weaklink.harness.message_log import Sent, messages
 from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width
 from weaklink.harness.report.colour import INK, OUTCOME_COLOURS, RED, SOFT, band_colour
 from weaklink.harness.report.lanes import core_of
-from weaklink.harness.report.words import at_time, clean, describe, node_of, outcome, show_value
+from weaklink.harness.report.words import at_time, clean, describe, node_of, show_value
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -47,7 +47,7 @@ def choose(log: Callable[[], Iterable[Sent]], core: Sequence[Call], key: Any = N
     """Of all messages those by which the operations of the core were asked and answered, and those
     between nodes that are about this key, or else the same keys or values. Where there are none of
     these, the last ones before the error."""
-    start, end = min(call.invoke.time for call in core), max(map(_end, core))
+    start, end = min(call.invoke.time for call in core), max(call.end for call in core)
     what, subjects = _subjects(core, key)
     about = {
         _exchange(sent)
@@ -76,13 +76,13 @@ def _with_room(own: Sequence[Sent], between: Sequence[Sent], core: Sequence[Call
     """The clients' own, and of the others those that there is room for: first what a node said and
     heard while it was at work on an operation, then, by time, what was new between two nodes, then
     the ones nearest to the error."""
-    end = max(map(_end, core))
+    end = max(call.end for call in core)
     seen = set()
     order: list[tuple[int, Nanos, int, Sent]] = []
     for sent in sorted(between, key=lambda sent: sent.sent):
         ends = sent.by, sent.message.dest
         news = (*ends, str(sent.message.body.get("type")), sent.received is None)
-        at_work = any(node_of(c) in ends and c.invoke.time <= sent.sent <= _end(c) for c in core)
+        at_work = any(node_of(c) in ends and c.invoke.time <= sent.sent <= c.end for c in core)
         rank = 0 if at_work else 1 if news not in seen else 2
         order.append((rank, end - sent.sent if rank == 2 else sent.sent, len(order), sent))
         seen.add(news)
@@ -122,10 +122,6 @@ def _is_of(sent: Sent, call: Call) -> bool:
     is_over = call.completion is not None and sent.sent > call.completion.time
     is_client = _client(call) in (sent.by, sent.message.dest)
     return is_client and call.invoke.time <= sent.sent and not is_over
-
-
-def _end(call: Call) -> Nanos:
-    return call.invoke.time if call.completion is None else call.completion.time
 
 
 def _subjects(core: Sequence[Call], key: Any) -> tuple[str, set[Any]]:
@@ -175,7 +171,7 @@ class _Picture:
         faults: Sequence[FaultInterval],
     ) -> None:
         self.at, messages = at, chosen.messages
-        spans = [(call.invoke.time, _end(call)) for call in core]
+        spans = [(call.invoke.time, call.end) for call in core]
         spans += [(sent.sent, sent.ended) for sent in messages]
         self.first = min(start for start, _ in spans)
         faults = [
@@ -208,7 +204,7 @@ class _Picture:
         rows += [(call.invoke.time, ROW, ("asked", i)) for i, call in enumerate(core)]
         rows += [(sent.sent, ROW, ("sent", i)) for i, sent in enumerate(messages)]
         rows += [(sent.ended, STEP, ("ended", i)) for i, sent in enumerate(messages)]
-        rows += [(_end(call), STEP, ("answered", i)) for i, call in enumerate(core)]
+        rows += [(call.end, STEP, ("answered", i)) for i, call in enumerate(core)]
         last = max(time for time, *_ in rows)
         rows += [(one.end, STEP, ("healed", i)) for i, one in enumerate(faults) if one.end < last]
         long = (last - self.first) // LONG
@@ -275,7 +271,7 @@ class _Picture:
         x, top, end = self.x[_client(call)], self.y["asked", i], self.y["answered", i]
         edge, line = (RED, 2.0) if call is self.at else (INK, 0.8)
         end = self.bottom if call.completion is None else end
-        colour = OUTCOME_COLOURS[outcome(call)]
+        colour = OUTCOME_COLOURS[call.outcome]
         self._box((x - 4, x + 4), (top, end), facecolor=colour, edgecolor=edge, lw=line, zorder=3)
         self._text(x - 4, top - 6, describe(call), 8, weight="bold", color=edge, bbox=PAPER)
 

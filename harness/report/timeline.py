@@ -24,7 +24,7 @@ from weaklink.harness.report.lanes import (
     observed,
 )
 from weaklink.harness.report.panels import WIDTH, panels
-from weaklink.harness.report.words import at_time, outcome, several
+from weaklink.harness.report.words import at_time, several
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -118,7 +118,7 @@ def _bars(
     for order, (name, colour) in enumerate(OUTCOME_COLOURS.items()):
         shapes = []
         for call, row in zip(calls, places, strict=True):
-            if outcome(call) != name:
+            if call.outcome != name:
                 continue
             x0 = call.invoke.time / SECOND
             x1 = max(_end(call, end) / SECOND, x0 + point / SECOND)

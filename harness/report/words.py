@@ -12,7 +12,7 @@ from msgspec import UNSET
 
 from weaklink.harness.clock import MS, SECOND, Nanos, show
 from weaklink.harness.history import Call
-from weaklink.harness.op import OK, Op
+from weaklink.harness.op import OK, Op, code_of
 
 READS = ("read", "get")
 ASKS = (*READS, "contains", "dequeue", "pop", "extract-min")  # no answer of these is a mere ok
@@ -98,11 +98,6 @@ def _end_of(text: str, count: int, limit: int) -> str:
     tail = f" ({count})"
     end = text[-(limit - len(tail) - 2) :]
     return "[… " + end[end.find(", ") + 2 if ", " in end else 0 :] + tail
-
-
-def outcome(call: Call) -> str:
-    """ok, fail or info; a call that never returned is info."""
-    return call.completion.type if call.completion is not None else "info"
 
 
 def describe(call: Call) -> str:
@@ -225,8 +220,7 @@ def _without_stats(value: Any) -> Any:
 def _error(error: Any) -> str:
     if error is UNSET or error is None:
         return ""
-    first = error[0] if isinstance(error, (list, tuple)) and error else error
-    return show_error(first, 20)
+    return show_error(code_of(error), 20)
 
 
 def node_of(call: Call) -> str:

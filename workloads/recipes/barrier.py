@@ -37,7 +37,6 @@ from weaklink.workloads.recipes.critical import (
     Clients,
     Rules,
     Step,
-    code,
     done,
     ended,
     is_end,
@@ -93,9 +92,9 @@ class Participant(Waiting):
         created: Op = yield Do("create", [own_path, self.me, "e"])
         while created.type == FAIL and self.now < until:
             self.forget()
-            if code(created) == "no-node":
+            if created.code == "no-node":
                 yield Do("create", [room, None])
-            elif code(created) == "node-exists":
+            elif created.code == "node-exists":
                 yield from self.wait(own_path, until)
             else:
                 yield Sleep(AGAIN)
@@ -142,7 +141,7 @@ class Participant(Waiting):
         path = f"/result-{op.key}-{op.value[1]}"
         while not self.lost:
             wrote: Op = yield Do("setData", [path, op.value[0], ANY])
-            if code(wrote) == "no-node" and not self.lost:
+            if wrote.code == "no-node" and not self.lost:
                 wrote = yield Do("create", [path, op.value[0]])
             if wrote.type != FAIL:
                 return done(op, op.value, wrote) if wrote.type == OK else ended(op, wrote)
@@ -155,7 +154,7 @@ class Participant(Waiting):
         """Ok with the zxid at which it deleted its znode, at that at which all were gone."""
         room, own_path = self.znodes(op)
         gone: Op = yield Do("delete", [own_path, ANY])
-        while gone.type == FAIL and code(gone) != "no-node" and not self.lost:
+        while gone.type == FAIL and gone.code != "no-node" and not self.lost:
             yield Sleep(AGAIN)
             gone = yield Do("delete", [own_path, ANY])
         if gone.type != OK:

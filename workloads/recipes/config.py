@@ -30,7 +30,7 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.op import FAIL, OK, WATCH, Op, fail, info, invoke, ok
 from weaklink.harness.plan import option
 from weaklink.harness.recipe import Await, Do, Pipeline, Recipe, Running, Sleep
-from weaklink.workloads.recipes.critical import AGAIN, ANY, NAMES, Clients, code, done, is_end
+from weaklink.workloads.recipes.critical import AGAIN, ANY, NAMES, Clients, done, is_end
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 
 Answers = Generator[Any, Any, list[Op]]  # a part of a recipe: what came of its steps
@@ -70,7 +70,7 @@ class ReadyFile(Recipe):
             return fail(op, refused)
         ends = yield from self.write(op)
         bad = [end for end in ends[1:] if end.type != OK]
-        if code(ends[0]) not in (None, "no-node"):  # a writer before it may have left no ready
+        if ends[0].code not in (None, "no-node"):  # a writer before it may have left no ready
             bad.insert(0, ends[0])
         if not bad:
             return done(op, op.value, ends[-1])
@@ -99,7 +99,7 @@ class ReadyFile(Recipe):
         """Create the parts that are missing."""
         for path in self.paths(op):
             created: Op = yield Do("create", [path, None])
-            if created.type != OK and code(created) != "node-exists":
+            if created.type != OK and created.code != "node-exists":
                 self.session = None
                 return created
         return ok(op)

@@ -31,7 +31,6 @@ from weaklink.workloads.recipes.critical import (
     FASTER,
     Clients,
     Step,
-    code,
     create_once,
     done,
     ended,
@@ -77,7 +76,7 @@ class Counter(Recipe):
         path = counter_path(op.key)
         while True:
             answer = yield from self.look(path)
-            if answer.type != OK and code(answer) != "no-node":
+            if answer.type != OK and answer.code != "no-node":
                 if self.now >= until:
                     return fail(op, answer.error)
                 yield Sleep(AGAIN)
@@ -90,7 +89,7 @@ class Counter(Recipe):
                 return done(op, value, wrote)
             if wrote.type == INFO:
                 return info(op, wrote.error, value=value, node=wrote.node, session=wrote.session)
-            if code(wrote) not in FASTER:
+            if wrote.code not in FASTER:
                 return ended(op, wrote)
             if self.now >= until:
                 return fail(op, ["busy", "others were faster each time"])
@@ -115,7 +114,7 @@ class Counter(Recipe):
             synced: Op = yield Do("sync", path)
             answer: Op = yield Do("getData", path)
             is_there = answer.type == OK
-            known = is_there or code(answer) == "no-node"
+            known = is_there or answer.code == "no-node"
             if synced.type == OK and known and answer.session == synced.session:
                 return done(op, answer.value[0] if is_there else 0, answer)
             if self.now >= until:

@@ -174,7 +174,7 @@ class Critical(Recipe):
         values = []
         for path in self.paths(op):
             last = yield from self.get(path)
-            if last.type != OK and code(last) != "no-node":
+            if last.type != OK and last.code != "no-node":
                 return ended(op, last)
             values.append(last.value[0][1] if last.type == OK else None)
         if self.lost:
@@ -187,7 +187,7 @@ class Critical(Recipe):
         first, mended = None, 0
         for i, path in enumerate(self.paths(op)):
             last = yield from self.get(path)
-            if last.type != OK and code(last) != "no-node":
+            if last.type != OK and last.code != "no-node":
                 return ended(op, last)
             value = last.value[0][1] if last.type == OK else None
             if i == 0:
@@ -211,7 +211,7 @@ class Critical(Recipe):
         """getData; again, in a new session if need be, where it could not be asked."""
         for _ in range(TRIES):
             answer: Op = yield Do("getData", path)
-            if answer.type == OK or code(answer) == "no-node":
+            if answer.type == OK or answer.code == "no-node":
                 break
             if self.stops:
                 break
@@ -223,7 +223,7 @@ class Critical(Recipe):
         assert self.token is not None
         for _ in range(TRIES):
             answer = yield from self.get(path)
-            if answer.type != OK and code(answer) != "no-node":
+            if answer.type != OK and answer.code != "no-node":
                 return answer
             if self.stops:
                 return fail(answer, ["unavailable", "the session had ended"])
@@ -234,7 +234,7 @@ class Critical(Recipe):
             else:
                 version = answer.value[1]["version"] if self.rules.guard else ANY
                 wrote = yield Do("setData", [path, [self.token, value], version])
-            if code(wrote) not in ("bad-version", "node-exists", "no-node"):
+            if wrote.code not in ("bad-version", "node-exists", "no-node"):
                 return wrote
         return wrote
 
@@ -242,19 +242,12 @@ class Critical(Recipe):
 def create_once(op: Op, path: str, data: Any = None) -> Running:
     """Create a znode that all clients need, unless it is there."""
     created: Op = yield Do("create", [path, data])
-    return ok(op) if code(created) in (None, "node-exists") else ended(op, created)
+    return ok(op) if created.code in (None, "node-exists") else ended(op, created)
 
 
 def is_end(line: Op) -> bool:
     """Whether an observed line says that a session has ended."""
     return line.f == "session" and line.value in GONE
-
-
-def code(op: Op) -> Any:
-    """The code of a completion's error; None for an ok."""
-    if op.error is UNSET:
-        return None
-    return op.error[0] if isinstance(op.error, (list, tuple)) and op.error else op.error
 
 
 def done(op: Op, value: Any, last: Op) -> Op:

@@ -24,7 +24,7 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.op import FAIL, Op, fail
 from weaklink.harness.plan import option
 from weaklink.harness.recipe import Running
-from weaklink.workloads.recipes.critical import Clients, Rules, Turns, code, final, mishaps
+from weaklink.workloads.recipes.critical import Clients, Rules, Turns, final, mishaps
 from weaklink.workloads.recipes.lock import NEEDS, ScalableLock
 from weaklink.workloads.register import Listening
 
@@ -48,7 +48,7 @@ class Candidate(ScalableLock):
         """Carry out one operation."""
         if op.f == "lead":
             done = yield from self.acquire(op)
-            return fail(op, ["busy", "others led all the time"]) if code(done) == "busy" else done
+            return fail(op, ["busy", "others led all the time"]) if done.code == "busy" else done
         if self.token is None:
             return fail(op, ["not-asked", STOPPED])
         if op.f == "write":

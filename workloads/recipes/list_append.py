@@ -24,7 +24,7 @@ from weaklink.harness.op import INFO, OK, Op, fail
 from weaklink.harness.plan import option
 from weaklink.harness.recipe import Do, Recipe, Running, Sleep
 from weaklink.workloads.append import Transacting
-from weaklink.workloads.recipes.critical import AGAIN, FASTER, Clients, Step, code, done, ended
+from weaklink.workloads.recipes.critical import AGAIN, FASTER, Clients, Step, done, ended
 
 NEEDS = frozenset({"create", "getData", "setData", "multi"})
 
@@ -52,14 +52,14 @@ class Lists(Recipe):
             refused = [
                 answer
                 for answer in reads.values()
-                if answer.type != OK and code(answer) != "no-node"
+                if answer.type != OK and answer.code != "no-node"
             ]
             if not refused:
                 results, lists = carry_out(op.value, reads)
                 wrote: Op = yield from self.commit(self.steps(reads, lists))
                 if wrote.type == OK:
                     return done(op, results, wrote)
-                if wrote.type == INFO or code(wrote) not in FASTER:
+                if wrote.type == INFO or wrote.code not in FASTER:
                     return ended(op, wrote)
             if self.now >= until:
                 return fail(op, refused[0].error if refused else ["busy", "others were faster"])

@@ -40,7 +40,6 @@ from weaklink.workloads.recipes.critical import (
     Rules,
     Step,
     Turns,
-    code,
     create_once,
     done,
     ended,
@@ -84,7 +83,7 @@ class SimpleLock(Waiting):
             if created.type == OK:
                 self.session = created.session
                 return self.got(op, created.value[1]["czxid"], created)
-            if created.type != INFO and code(created) != "node-exists":
+            if created.type != INFO and created.code != "node-exists":
                 return ended(op, created)
             if (yield from self.wait(path, until)) is None:
                 break
@@ -96,7 +95,7 @@ class SimpleLock(Waiting):
             if self.lost:
                 return fail(op, ["unavailable", "the session had ended, and the lock with it"])
             gone: Op = yield Do("delete", [simple_path(op.key), ANY])
-            if gone.type != FAIL or code(gone) == "no-node":
+            if gone.type != FAIL or gone.code == "no-node":
                 return _released(op, gone, self.requests)
             yield Sleep(AGAIN)  # it was not done, so the lock is still its own
         return info(op, gone.error)
@@ -154,7 +153,7 @@ class ScalableLock(Waiting):
         prefix = self.prefix(key)
         created: Op = yield Do("create", [prefix, None, "es"])
         while created.type != OK and self.now < until:
-            if code(created) == "no-node":
+            if created.code == "no-node":
                 yield Do("create", [self.queue(key), None])
             elif created.type == INFO:
                 yield from self.find_again(key, prefix)
@@ -214,7 +213,7 @@ class ScalableLock(Waiting):
             gone: Op = yield Do("delete", [self.own_path, ANY])
             if gone.type == INFO:
                 return info(op, gone.error)
-            if gone.type == OK or code(gone) == "no-node" or self.lost:
+            if gone.type == OK or gone.code == "no-node" or self.lost:
                 return fail(op, ["busy", "others held the lock all the time"])
             yield Sleep(AGAIN)
         return info(op, gone.error)  # a client that ends lets go of its session too
@@ -225,9 +224,9 @@ class ScalableLock(Waiting):
         unsure = False
         for _ in range(TRIES):
             gone: Op = yield Do("delete", [self.own_path, ANY])
-            if gone.type == OK or (code(gone) == "no-node" and not unsure):
+            if gone.type == OK or (gone.code == "no-node" and not unsure):
                 return _released(op, gone, self.requests)
-            if code(gone) == "no-node":  # by a delete without an answer, or with the old session
+            if gone.code == "no-node":  # by a delete without an answer, or with the old session
                 return done(op, {"requests": self.requests}, Op(-1, -1, -1, OK, "delete"))
             unsure = unsure or gone.type == INFO
             yield Sleep(AGAIN)

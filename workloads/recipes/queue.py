@@ -31,7 +31,7 @@ from weaklink.harness.generator.contract import bits_of
 from weaklink.harness.op import INFO, OK, WATCH, Op, fail, info, invoke
 from weaklink.harness.plan import option
 from weaklink.harness.recipe import Await, Do, Recipe, Running, Sleep
-from weaklink.workloads.recipes.critical import AGAIN, ANY, Clients, Step, code, done, ended, is_end
+from weaklink.workloads.recipes.critical import AGAIN, ANY, Clients, Step, done, ended, is_end
 from weaklink.workloads.recipes.lock import name_of
 from weaklink.workloads.register import Listening
 
@@ -72,7 +72,7 @@ class Line(Recipe):
         """Ok with [number, value], at the item's czxid."""
         created = yield from self.make(op)
         while created.type != OK and self.now < until:
-            if code(created) == "no-node":
+            if created.code == "no-node":
                 yield Do("create", [queue_path(op.key), None])
             elif created.type == INFO:
                 return info(op, created.error, node=created.node, session=created.session)
@@ -96,7 +96,7 @@ class Line(Recipe):
         wait_until = self.now + self.rules.wait
         while self.now < until:
             children = yield from self.look(op, self.now >= wait_until)
-            if children.type != OK and code(children) != "no-node":
+            if children.type != OK and children.code != "no-node":
                 yield Sleep(AGAIN)
                 continue
             items = sorted(children.value[0], key=number_of) if children.type == OK else []
@@ -130,7 +130,7 @@ class Line(Recipe):
         """Take this item: the completion, or None where it was gone."""
         answer: Op = yield Do("getData", path)
         if answer.type != OK:
-            gone_before = code(answer) == "no-node"
+            gone_before = answer.code == "no-node"
             return None if gone_before else fail(op, ["unavailable", "it could not be read"])
         item = [number_of(path), answer.value[0]]
         gone: Op = yield Do("delete", [path, ANY])
@@ -138,7 +138,7 @@ class Line(Recipe):
             return info(op, gone.error, value=item, node=gone.node, session=gone.session)
         if gone.type == OK:
             return done(op, item, gone)
-        return None if code(gone) == "no-node" else ended(op, gone)
+        return None if gone.code == "no-node" else ended(op, gone)
 
 
 def _stirs(line: Op) -> bool:
@@ -173,7 +173,7 @@ class Drain:
         if event.f != "take" or event.type in ("invoke", OK) or event.key not in self._left:
             return
         self._left[event.key] -= 1
-        if code(event) == EMPTY or not self._left[event.key]:
+        if event.code == EMPTY or not self._left[event.key]:
             del self._left[event.key]
 
 
