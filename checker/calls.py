@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from itertools import accumulate
@@ -13,9 +14,19 @@ from weaklink.harness.history import Call
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
+C = TypeVar("C", bound=Call)
 
 
-def asked(calls: Iterable[Call], *fs: str) -> list[Call]:
+class Unfit(Exception):
+    """A history has something that means nothing to its checker, so the verdict is unknown. `at` is
+    the place of that line among the history's ops, unless the message names it."""
+
+    def __init__(self, why: str, at: int = -1) -> None:
+        super().__init__(why)
+        self.at = at
+
+
+def calls_of(calls: Iterable[Call], *fs: str) -> list[Call]:
     """The calls of these operations."""
     return [call for call in calls if call.invoke.f in fs]
 
@@ -25,17 +36,17 @@ def answered(calls: Iterable[Call], *fs: str) -> list[Call]:
     return [call for call in calls if call.invoke.f in fs and call.is_ok]
 
 
-def by_end(calls: Iterable[Call]) -> list[Call]:
+def by_end(calls: Iterable[C]) -> list[C]:
     """The calls in the order in which they were over."""
     return sorted(calls, key=lambda call: call.end)
 
 
-def began(call: Call) -> tuple[int, int]:
+def when_called(call: Call) -> tuple[int, int]:
     """Sorts calls in the order in which they were made."""
     return call.invoke.time, call.invoke.index
 
 
-def ended(call: Call) -> tuple[int, int]:
+def when_over(call: Call) -> tuple[int, int]:
     """Sorts calls in the order in which they were over."""
     return call.end, call.invoke.index
 
@@ -52,6 +63,11 @@ def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
     return groups
 
 
+def tally(names: Iterable[str]) -> dict[str, int]:
+    """How often each name comes, in the order of the names."""
+    return dict(sorted(Counter(names).items()))
+
+
 def by_key(calls: Iterable[Call]) -> list[list[Call]]:
     """The calls on each key."""
     return list(grouped(calls, lambda call: name_of(call.invoke.key)).values())
@@ -59,7 +75,7 @@ def by_key(calls: Iterable[Call]) -> list[list[Call]]:
 
 def name_of(value: Any) -> Hashable:
     """Equal for two keys or values exactly if they are the same: 1 is not "1", nor true."""
-    return tag(freeze(value))
+    return value if type(value) in (int, str) else tag(freeze(value))
 
 
 def greatest_so_far(items: Iterable[T], key: Callable[[T], int]) -> list[T]:
@@ -71,20 +87,31 @@ def greatest_so_far(items: Iterable[T], key: Callable[[T], int]) -> list[T]:
     return list(accumulate(items, partial(max, key=key)))
 
 
-def greatest_before(
-    calls: Iterable[Call], key: Callable[[Call], int]
-) -> Callable[[Call], Call | None]:
+def greatest_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[Call], C | None]:
     """For an operation, of these calls that had returned before it was called, the one with the
     greatest `key`; None where none had."""
     order = by_end(calls)
     times = [call.end for call in order]
     greatest = greatest_so_far(order, key)
 
-    def before(call: Call) -> Call | None:
+    def before(call: Call) -> C | None:
         place = bisect_left(times, call.invoke.time)
         return greatest[place - 1] if place else None
 
     return before
+
+
+def first_from(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[int], C | None]:
+    """For a number, of the calls whose `key` is at least that, the first that returned."""
+    order = sorted(calls, key=key)
+    keys = [key(call) for call in order]
+    firsts = greatest_so_far(reversed(order), lambda call: -call.end)[::-1]
+
+    def first(least: int) -> C | None:
+        place = bisect_left(keys, least)
+        return firsts[place] if place < len(firsts) else None
+
+    return first
 
 
 def number(value: Any) -> int | None:

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from msgspec.structs import replace
-
-from weaklink.checker.calls import by_end
-from weaklink.checker.violation import anomaly
+from weaklink.checker.calls import by_end, calls_of
+from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.harness.clock import show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import background, fault_words
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import PROMISE
@@ -56,7 +54,8 @@ class Kept:
             if op.value.get("promise") != self._promise.sentence:
                 continue
             while begun < len(begins) and begins[begun].invoke.time <= op.time:
-                told.note(*_noted(begins[begun]), sure=False)
+                asked = begins[begun].invoke
+                told.note(asked.f, asked.index, asked.value, sure=False)
                 begun += 1
             while done < len(over) and over[done].end <= op.value.get("asked", op.time):
                 _hear(told, over[done])
@@ -74,15 +73,15 @@ class Kept:
         said = f'"{self.name}" is broken: {broken.words}'
         if broken.counted:
             said = f'{broken.counted}, which breaks "{self.name}"'
-        touched = _touching(history.calls, broken.touched)
+        rule, touched = Rule(broken.name, said), _touching(history.calls, broken.touched)
         if not touched:
             words = fault_words(background(history), int(line.get("asked", at)), at)
-            return Result(INVALID, cause + words, data, headline=said)
-        first, *others = touched
-        drawn = anomaly(history, first, others[:LISTED], (), cause, first if first.is_ok else None)
-        alike = tuple(c.invoke.index for c in others[:LISTED] if c.invoke.f == first.invoke.f)
-        drawn = replace(drawn, name=broken.name, headline=said, alike=alike)
-        return Result(INVALID, cause, data, (drawn,))
+            return result_of(history, [Violation(rule, cause + words)], data)
+        first, *others = touched[: LISTED + 1]
+        alike = [call.invoke.index for call in calls_of(others, first.invoke.f)]
+        lost = first if first.is_ok else None
+        violation = Violation(rule, cause, first, others, lost=lost, alike=alike)
+        return result_of(history, [violation], data)
 
 
 class Judged:
@@ -99,19 +98,15 @@ class Judged:
         said = self._function(history)
         if not said:
             return Result(VALID)
-        return Result(INVALID, str(said), headline=f'"{self.name}" is broken: {said}')
-
-
-def _noted(call: Call) -> tuple[str, int, Any]:
-    return call.invoke.f, call.invoke.index, call.invoke.value
+        rule = Rule(self.name, f'"{self.name}" is broken: {said}')
+        return result_of(history, [Violation(rule, str(said))], {})
 
 
 def _hear(told: Told, call: Call) -> None:
-    assert call.completion is not None
     if call.is_failed:
         told.forget(call.invoke.f, call.invoke.index)
     elif call.is_ok:
-        told.note(call.invoke.f, call.invoke.index, call.completion.value, sure=True)
+        told.note(call.invoke.f, call.invoke.index, call.result, sure=True)
 
 
 def _touching(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
@@ -119,7 +114,7 @@ def _touching(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
     wanted = {in_words(value) for value in values if value is not None}
     found: dict[str, list[Call]] = {}
     for call in calls:
-        done = call.completion.value if call.completion and call.is_ok else call.invoke.value
+        done = call.result if call.is_ok else call.invoke.value
         if isinstance(done, dict):
             for text in {in_words(value) for value in done.values()} & wanted:
                 found.setdefault(text, []).append(call)

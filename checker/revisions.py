@@ -7,16 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from weaklink.checker.calls import by_end, name_of
-from weaklink.checker.model import freeze, tag
-from weaklink.checker.violation import Violation, edge, judged, who, zxid
+from weaklink.checker.calls import answered, by_end, name_of
+from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
 READ = "read"
 WRITES = ("write", "cas", "add")
-TWICE = "revision given twice"
-HEADLINES = {TWICE: "one revision of a key had two different values"}
+TWICE = Rule("revision given twice", "one revision of a key had two different values")
 
 
 class Revisions:
@@ -30,18 +28,15 @@ class Revisions:
         operation says its revision."""
         first: dict[Hashable, Call] = {}
         broken: dict[Hashable, Violation] = {}
-        for call in by_end(filter(_says, history.calls)):
+        for call in by_end(
+            call for call in answered(history.calls, READ, *WRITES) if call.position
+        ):
             name = name_of(call.invoke.key), call.position
             other = first.setdefault(name, call)
-            if tag(freeze(_value(call))) != tag(freeze(_value(other))):
+            if name_of(_value(call)) != name_of(_value(other)):
                 broken.setdefault(name, _twice(other, call))
         lacks = None if first else "no operation says its revision"
-        return judged(history, broken.values(), HEADLINES, {"revisions": len(first)}, lacks)
-
-
-def _says(call: Call) -> bool:
-    """Whether a call says of a key which value it has at which revision."""
-    return call.is_ok and call.invoke.f in (READ, *WRITES) and bool(call.position)
+        return counted(history, broken.values(), {"revisions": len(first)}, lacks)
 
 
 def _value(call: Call) -> object:
@@ -56,6 +51,5 @@ def _twice(first: Call, second: Call) -> Violation:
         f"revision {revision} of key {key} was {_value(first)} to {who(first)}, "
         f"and is {_value(second)} to {who(second)}"
     )
-    return Violation(
-        TWICE, second, (first,), (edge(first, second, "ww", f"revision {revision}"),), words
-    )
+    edges = [edge(first, second, "ww", f"revision {revision}")]
+    return Violation(TWICE, words, second, (first,), edges)

@@ -1,110 +1,191 @@
-"""Broken rules: operations that cannot be right together, in words and drawn; and what rules ask of
-an operation."""
+"""How a checker says what broke.
+
+It names a `Rule`, with its headline, beside the code that looks for it. Where the rule is broken it
+makes a `Violation`. `result_of` turns violations into the verdict, and `anomaly` draws each.
+Linearizability is the exception: its explanations are made in checker/explain.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.harness.clock import show
+from weaklink.checker.calls import when_over
+from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result
-from weaklink.harness.fault_interval import around_acknowledgement, background, fault_words
+from weaklink.harness.fault_interval import (
+    FaultInterval,
+    around_acknowledgement,
+    background,
+    fault_words,
+)
 from weaklink.harness.history import Call, History
+from weaklink.harness.op import WATCH
 
+DRAWN = 5  # violations that get a picture, of a checker that finds many
 MOST_OPS = 400  # of a window, nearest to the operation that is wrong
 
 
-class Violation(Struct, frozen=True):
-    """A broken rule: `at` is the operation that cannot be right, `core` the others. `headline` says
-    in a few words what happened to the user's data. `lost` is an operation that was acknowledged
-    and left no trace, where that is what is wrong."""
+class Rule(Struct, frozen=True):
+    """A way in which a history can be wrong. `name` marks the operation in pictures: "lost update".
+    `headline` says what happened to the user's data. `clause` is the rule's number, where results
+    count by it: "Z8"."""
 
     name: str
-    at: Call
-    core: tuple[Call, ...]
-    edges: tuple[Edge, ...]
+    headline: str
+    clause: str = ""
+
+
+class Violation(Struct, frozen=True):
+    """A broken rule, and what happened in `words`.
+
+    `at` is the operation that cannot be right; without one there is no picture. `core` are the
+    other operations that show it, and `edges` say why each comes before another. `line` is the
+    place in the history at which it was complete, where that matters: a watch event there is drawn
+    too. `lost` is an operation that was acknowledged and left no trace. Operations on the key of
+    `at` are drawn around it, or those on `all_keys`. The other fields are those of `Anomaly`.
+    """
+
+    rule: Rule
     words: str
-    headline: str = ""
+    at: Call | None = None
+    core: Sequence[Call] = ()
+    edges: Sequence[Edge] = ()
+    line: int = -1
+    notes: Sequence[str] = ()
     lost: Call | None = None
+    all_keys: bool = False
+    places: Sequence[tuple[int, str]] = ()
+    alike: Sequence[int] = ()
+    kind: str = ""
+
+    @property
+    def named(self) -> Violation:
+        """The same, with the rule's name before its words."""
+        return replace(self, words=f"{self.rule.name}: {self.words}")
 
 
-def judged(
+def result_of(
+    history: History | None,
+    violations: Sequence[Violation],
+    data: dict[str, Any],
+    lacks: str | None = None,
+    *,
+    cause: str = "",
+    headline: str = "",
+) -> Result:
+    """Invalid if there are violations, else unknown if the history `lacks` something, else valid.
+
+    Each violation is drawn if it has an operation. The first one gives the `cause` and the
+    `headline`, unless they are given.
+    """
+    if not violations:
+        return Result(UNKNOWN if lacks else VALID, lacks, data)
+    drawn: tuple[Anomaly, ...] = ()
+    if history is not None and (shown := [one for one in violations if one.at]):
+        faults = background(history)
+        drawn = tuple(anomaly(history, one, faults) for one in shown)
+    first = violations[0]
+    return Result(INVALID, cause or first.words, data, drawn, headline or first.rule.headline)
+
+
+def counted(
     history: History,
     violations: Iterable[Violation],
-    headlines: Mapping[str, str],
     data: dict[str, Any],
     lacks: str | None = None,
 ) -> Result:
-    """Invalid with the first broken rule (by the time of `at`) in words and drawn, and all counted
-    in `data`; unknown where only something `lacks`; else valid. `headlines` are by the rules'
-    names."""
-    ordered = sorted(
-        violations, key=lambda violation: (violation.at.end, violation.at.invoke.index)
-    )
-    data["broken"] = dict(Counter(violation.name for violation in ordered))
+    """As `result_of` with the violation whose operation was over first. All are counted, by the
+    names of their rules, in `data["broken"]`."""
+    ordered = sorted(violations, key=lambda one: when_over(one.at) if one.at else ())
+    times = data["broken"] = dict(Counter(one.rule.name for one in ordered))
     if not ordered:
-        return Result(UNKNOWN if lacks else VALID, lacks, data)
-    first = ordered[0]
-    sentence = f"{first.name}: {first.words}"
-    drawn = anomaly(history, first.at, first.core, first.edges, sentence)
-    more = f" ({len(ordered)} in all)" if len(ordered) > 1 else ""
-    said, times = headlines[first.name], data["broken"][first.name]
-    often = f" ({times:,} times)" if times > 1 else ""
-    return Result(INVALID, sentence + more, data, (replace(drawn, headline=said),), said + often)
+        return result_of(history, [], data, lacks)
+    first = ordered[0].named
+    cause = first.words + in_all(len(ordered), "in all")
+    headline = first.rule.headline + in_all(times[first.rule.name], "times")
+    return result_of(history, [first], data, cause=cause, headline=headline)
 
 
-def anomaly(
-    history: History,
-    at: Call,
-    core: Sequence[Call],
-    edges: Sequence[Edge],
-    sentence: str,
-    lost: Call | None = None,
-) -> Anomaly:
-    """The picture of `at`, which cannot be right beside the others of `core` (those with the same
-    key are drawn around it); the sentence ends with the fault that was in force, if one was: when
-    `at` returned, or around the acknowledgement of what is `lost`."""
-    calls = [*core, at]
-    start = min(call.invoke.time for call in calls)
-    end = max(call.end for call in calls)
-    near = [
-        call
-        for call in history.calls
-        if call.invoke.key == at.invoke.key and call.invoke.time <= end and call.end >= start
-    ]
-    near.sort(key=lambda call: (abs(call.invoke.time - at.invoke.time), call.invoke.index))
-    faults = background(history)
-    if lost is None:
-        words, until = fault_words(faults, start, at.end), None
+def with_others(result: Result, count: int, one: str, several: str) -> Result:
+    """An invalid result whose cause is the sentence of its first picture, and how many violations
+    there are besides. These are called `one`, or `several`."""
+    more = f" (and {count:,} more {one if count == 1 else several})" if count else ""
+    return replace(result, cause=result.anomalies[0].sentence + more)
+
+
+def anomaly(history: History, violation: Violation, faults: Sequence[FaultInterval]) -> Anomaly:
+    """The picture of a violation that has an operation. Its sentence ends with the one of the
+    `faults` that was in force, if one was."""
+    at, line = violation.at, violation.line
+    assert at is not None
+    core = [*violation.core, at]
+    over = max(at.end, history.ops[line].time) if line >= 0 else at.end
+    start, end = min(call.invoke.time for call in core), max(over, *(call.end for call in core))
+    key = UNSET if violation.all_keys else at.invoke.key
+    near = sorted(
+        (abs(call.invoke.time - at.invoke.time), history.index(place))
+        for place, call in zip(history.invoked, history.calls, strict=True)
+        if call.invoke.time <= end and call.end >= start
+        if violation.all_keys or call.invoke.key == key
+    )
+    indices = tuple(dict.fromkeys(call.invoke.index for call in core))
+    if violation.lost is None:
+        during, until = fault_words(faults, start, over, node=at.invoke.node), None
     else:
-        node = lost.completion.node if lost.completion else UNSET
-        around, until = around_acknowledgement(faults, lost.end, node)
-        through = "" if node is UNSET else f" through {node}"
-        when = f" at {show(lost.end)}{around}" if history.timed else ""
-        words = f"; {wording.say(lost).what} was acknowledged{through}{when}"
+        during, until = _acknowledged(violation.lost, faults, timed=history.timed)
     return Anomaly(
-        sentence=sentence + words,
+        sentence=violation.words + during,
         at=at.invoke.index,
-        core=tuple(dict.fromkeys(call.invoke.index for call in calls)),
-        ops=tuple(sorted({call.invoke.index for call in (*near[:MOST_OPS], *calls)})),
+        core=indices,
+        ops=tuple(sorted({*indices, *(index for _, index in near[:MOST_OPS])})),
         window=(start, end),
-        edges=tuple(edges),
-        key=None if at.invoke.key is UNSET else at.invoke.key,
+        edges=tuple(one for one in violation.edges if one.source != one.target),
+        key=None if key is UNSET else key,
+        seen=(history.index(line),) if line >= 0 and history.ops[line].process == WATCH else (),
+        name=violation.rule.name,
+        places=tuple(violation.places),
+        notes=tuple(violation.notes),
+        kind=violation.kind,
         until=until,
+        alike=tuple(violation.alike),
+        headline=violation.rule.headline,
     )
 
 
-def edge(source: Call, target: Call, kind: str, label: str) -> Edge:
+def _acknowledged(
+    lost: Call, faults: Sequence[FaultInterval], *, timed: bool
+) -> tuple[str, Nanos | None]:
+    """The end of a sentence about what was lost, and when the next fault began."""
+    node = lost.last.node
+    around, until = around_acknowledgement(faults, lost.end, node)
+    through = "" if node is UNSET else f" through {node}"
+    when = f" at {show(lost.end)}{around}" if timed else ""
+    return f"; {wording.say(lost).what} was acknowledged{through}{when}", until
+
+
+def edge(source: Call, target: Call, kind: str, label: str = "") -> Edge:
     """An edge: one operation must come before another, and why."""
     return Edge(source.invoke.index, target.invoke.index, kind, label)
 
 
-# What came of an operation.
+def who(call: Call) -> str:
+    """The process, for a sentence."""
+    return f"process {call.invoke.process}"
+
+
+def in_all(count: int, what: str) -> str:
+    """How many there are, for the end of a sentence about the first.
+
+    >>> in_all(3, "such reads"), in_all(1, "such reads")
+    (' (3 such reads)', '')
+    """
+    return f" ({count:,} {what})" if count > 1 else ""
 
 
 def zxid(position: int | None) -> str:
@@ -116,8 +197,3 @@ def zxid(position: int | None) -> str:
     if position is None:
         return "?"
     return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)
-
-
-def who(call: Call) -> str:
-    """The process, for a sentence."""
-    return f"process {call.invoke.process}"

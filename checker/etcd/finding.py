@@ -6,6 +6,7 @@ from json import dumps
 
 from msgspec import Struct
 
+from weaklink.checker.violation import Rule, Violation
 from weaklink.harness.clock import show
 from weaklink.harness.error import shortened
 from weaklink.harness.readers.etcd import (
@@ -48,8 +49,11 @@ HEADLINES = {
 
 
 class Finding(Struct, frozen=True):
-    """A broken promise, first seen at `revision`. `operations` are the numbers of those that show
-    it, the accused first. `watch` is the number of a watch and that of its response, from 1.
+    """What the replay finds: a promise that seems broken, first at `revision`. Only one that is
+    sure becomes a violation.
+
+    `operations` are the numbers of those that show it, the accused first.
+    `watch` is the number of a watch and that of its response, from 1.
     `is_sure` says whether it holds whichever unanswered requests took effect; None where that
     depends on whether these were in doubt before its revision."""
 
@@ -64,10 +68,10 @@ class Finding(Struct, frozen=True):
     is_sure: bool | None = None
 
     @property
-    def sentence(self) -> str:
+    def violation(self) -> Violation:
         """The promise, what happened, and what should have."""
         compared = f": expected {self.expected}, got {self.got}" if self.expected else ""
-        return f"{self.promise}: {self.what}{compared}"
+        return Violation(Rule(self.promise, HEADLINES[self.promise]), self.what + compared).named
 
 
 def told(report: Report, finding: Finding, times: int) -> dict[str, object]:
@@ -82,7 +86,7 @@ def told(report: Report, finding: Finding, times: int) -> dict[str, object]:
         places.append((report.operations.place(number), op.output.member, _operation(op)))
     return {
         "promise": finding.promise,
-        "sentence": finding.sentence,
+        "sentence": finding.violation.words,
         "times": times,
         "revision": finding.revision,
         "key": finding.key,

@@ -15,11 +15,14 @@ from heapq import merge
 from itertools import islice, zip_longest
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.checker.etcd.finding import HEADLINES, Finding, change, held, quoted, told
 from weaklink.checker.etcd.store import Change, Effect, Store, agrees, hashed
 from weaklink.checker.etcd.timeline import NEVER, Timeline
 from weaklink.checker.etcd.watch import EVERYTHING, Told
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.checker.violation import result_of
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Budget, Result
 from weaklink.harness.error import UserError
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
@@ -54,7 +57,7 @@ class Etcd:
         if result.verdict != INVALID:
             return result
         cause = "; ".join([str(result.cause), *places(result.data["broken"][0])])
-        return Result(INVALID, cause, result.data, headline=result.headline)
+        return replace(result, cause=cause)
 
 
 def judge(report: Report, budget: Budget) -> Result:
@@ -70,10 +73,9 @@ def judge(report: Report, budget: Budget) -> Result:
             which = "a revision" if replay.doubt == NEVER else f"revision {replay.doubt}"
             undecided += f" while trying which unanswered requests made {which}"
     first = sorted(replay.first.values(), key=lambda one: [*HEADLINES].index(one.promise))
-    if not first:
-        return Result(UNKNOWN if undecided else VALID, undecided, replay.figures)
-    data = replay.figures | {"broken": [told(report, f, replay.times[f.promise]) for f in first]}
-    return Result(INVALID, first[0].sentence, data, headline=HEADLINES[first[0].promise])
+    broken = [told(report, one, replay.times[one.promise]) for one in first]
+    data = replay.figures | ({"broken": broken} if broken else {})
+    return result_of(None, [one.violation for one in first], data, undecided)
 
 
 def places(broken: dict[str, Any]) -> list[str]:

@@ -25,23 +25,23 @@ from itertools import groupby
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from weaklink.checker.calls import name_of, number, number_in
-from weaklink.checker.recipes.lock import Span, excuses, union, without
-from weaklink.checker.violation import Violation, anomaly, edge, judged, zxid
+from weaklink.checker.calls import calls_of, name_of, number, number_in, when_called
+from weaklink.checker.recipes.lock import excuses
+from weaklink.checker.spans import Span, union, without
+from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who, zxid
 from weaklink.harness.clock import Nanos, duration, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import Call, History
 
-EARLY = "began before all had entered"
-LEFT = "left before all had finished"
-MIXED = "rounds mixed"
-HEADLINES = {
-    EARLY: "a client passed the barrier before all had reached it",
-    LEFT: "a client left the barrier before all had finished",
-    MIXED: "a client began a new round of the barrier while another was still in the old one",
-}
+EARLY = Rule(
+    "began before all had entered", "a client passed the barrier before all had reached it"
+)
+LEFT = Rule("left before all had finished", "a client left the barrier before all had finished")
+MIXED = Rule(
+    "rounds mixed",
+    "a client began a new round of the barrier while another was still in the old one",
+)
 
 
 class Barrier:
@@ -69,16 +69,15 @@ class Barrier:
         violations += [violation for one in all_rounds for violation in _left_early(one)]
         for _, rounds in groupby(all_rounds, key=lambda one: name_of(one.key)):
             violations += _mixed(list(rounds))
-        return judged(history, violations, HEADLINES, data)
+        return counted(history, violations, data)
 
     def _early(self, one: Round) -> Iterator[Violation]:
         """Breaches of B1: who began a round before all had entered it."""
         for member in one.members:
-            answer = member.enter.completion
-            assert answer is not None and member.began is not None
+            assert member.began is not None
             asked: dict[int, list[Call]] = {slot: [] for slot in range(1, self._size + 1)}
             for call in one.asked:
-                if call.invoke.time <= answer.time:
+                if call.invoke.time <= member.enter.end:
                     asked.setdefault(place(call)[1], []).append(call)
             absent = [slot for slot, calls in asked.items() if not calls]
             if absent:
@@ -98,29 +97,29 @@ def _first_if_known(calls: Sequence[Call]) -> Call | None:
 
 
 def _began_alone(one: Round, member: Member, absent: Sequence[int], size: int) -> Violation:
-    who = " and ".join(f"participant {slot}" for slot in absent)
+    names = " and ".join(f"participant {slot}" for slot in absent)
     text = (
-        f"process {member.process} began round {one.number} at zxid {zxid(member.began)}, though "
-        f"only {size - len(absent)} of {size} had asked to enter: {who} had not"
+        f"{who(member.enter)} began round {one.number} at zxid {zxid(member.began)}, though "
+        f"only {size - len(absent)} of {size} had asked to enter: {names} had not"
     )
     later = [c for c in one.asked if place(c)[1] in absent]
     first = later[:1]  # of those that ask afterwards
     forces = [edge(member.enter, call, "rt", "began before it asked") for call in first]
     forces += [edge(call, member.enter, "barrier", "must enter first") for call in first]
-    return Violation(EARLY, member.enter, tuple(first), tuple(forces), text)
+    return Violation(EARLY, text, member.enter, first, forces)
 
 
 def _began_before(one: Round, member: Member, late: Call) -> Violation:
     began, at = zxid(member.began), zxid(came(late))
     text = (
-        f"process {member.process} began round {one.number} at zxid {began}, though process "
-        f"{late.invoke.process} entered it only at zxid {at}"
+        f"{who(member.enter)} began round {one.number} at zxid {began}, though {who(late)} "
+        f"entered it only at zxid {at}"
     )
     forces = (
         edge(member.enter, late, "zxid", f"{began}, then {at}"),
         edge(late, member.enter, "barrier", "must enter first"),
     )
-    return Violation(EARLY, member.enter, (late,), forces, text)
+    return Violation(EARLY, text, member.enter, (late,), forces)
 
 
 def _left_early(one: Round) -> Iterator[Violation]:
@@ -132,19 +131,11 @@ def _left_early(one: Round) -> Iterator[Violation]:
         if not still:
             continue
         other = max(still, key=lambda m: m.over or 0)
-        last, what = _last(other)
-        left, at = zxid(member.left), zxid(other.over)
         text = (
-            f"process {member.process} left round {one.number} at zxid {left}, though process "
-            f"{other.process}, which had entered at zxid {zxid(other.came)}, {what} only at zxid "
-            f"{at}"
+            f"{who(member.enter)} left round {one.number} at zxid {zxid(member.left)}, though "
+            f"{who(other.enter)}, which had entered at zxid {zxid(other.came)},"
         )
-        forces = (
-            edge(other.enter, last, "rt", f"in it from zxid {zxid(other.came)} on"),
-            edge(member.leave, last, "zxid", f"{left}, then {at}"),
-            edge(last, member.leave, "barrier", "must be over first"),
-        )
-        yield Violation(LEFT, member.leave, (other.enter, last), forces, text)
+        yield _too_soon(LEFT, text, member.leave, member.left, other)
 
 
 def _mixed(rounds: Sequence[Round]) -> Iterator[Violation]:
@@ -156,37 +147,34 @@ def _mixed(rounds: Sequence[Round]) -> Iterator[Violation]:
             began = member.began or 0
             still = [m for m in earlier if _is_in(m, began)] if latest > began else []
             if still:
-                yield _while_in(one, member, max(still, key=lambda m: m.over or 0))
+                other = max(still, key=lambda m: m.over or 0)
+                text = (
+                    f"{who(member.enter)} began round {one.number} at zxid {zxid(began)}, while "
+                    f"{who(other.enter)} was still in round {other.round}: it"
+                )
+                yield _too_soon(MIXED, text, member.enter, began, other)
         earlier += one.members
         latest = max([latest, *(member.over or 0 for member in one.members)])
 
 
-def _while_in(one: Round, member: Member, other: Member) -> Violation:
-    last, what = _last(other)
-    began, at = zxid(member.began), zxid(other.over)
-    text = (
-        f"process {member.process} began round {one.number} at zxid {began}, while process "
-        f"{other.process} was still in round {other.round}: it {what} only at zxid {at}"
-    )
+def _too_soon(rule: Rule, text: str, call: Call, at: int, other: Member) -> Violation:
+    """A call at a zxid at which another member was not finished. The text goes on with the last
+    thing that the other is known to have done."""
+    is_gone = other.over == other.went
+    last, what = (other.leave, "deleted its znode") if is_gone else (other.compute, "computed")
+    assert last is not None
     forces = (
         edge(other.enter, last, "rt", f"in it from zxid {zxid(other.came)} on"),
-        edge(member.enter, last, "zxid", f"{began}, then {at}"),
-        edge(last, member.enter, "barrier", "must be over first"),
+        edge(call, last, "zxid", f"{zxid(at)}, then {zxid(other.over)}"),
+        edge(last, call, "barrier", "must be over first"),
     )
-    return Violation(MIXED, member.enter, (other.enter, last), forces, text)
+    text += f" {what} only at zxid {zxid(other.over)}"
+    return Violation(rule, text, call, (other.enter, last), forces)
 
 
 def _is_in(member: Member, at: int) -> bool:
     """Whether at a zxid it had entered, and certainly was not finished."""
     return (member.came or 0) <= at < (member.over or 0)
-
-
-def _last(member: Member) -> tuple[Call, str]:
-    """Its last operation that is known to have been done, and what that was."""
-    if member.over is not None and member.over == member.went and member.leave is not None:
-        return member.leave, "deleted its znode"
-    assert member.compute is not None
-    return member.compute, "computed"
 
 
 def _figures(rounds: Sequence[Round], size: int) -> dict[str, Any]:
@@ -227,11 +215,6 @@ class Member(Struct):
         return place(self.enter)[0]
 
     @property
-    def process(self) -> Any:
-        """The client's process."""
-        return self.enter.invoke.process
-
-    @property
     def worked(self) -> int | None:
         """The zxid of what it computed; None where that is not certain."""
         return _position(self.compute)
@@ -265,8 +248,7 @@ def gatherings(history: History) -> list[Round]:
     """The rounds of each barrier, in order."""
     rounds: dict[tuple[Hashable, int], Round] = {}
     inside: dict[Any, Member] = {}  # by process
-    calls = [c for c in history.calls if c.invoke.f in ("enter", "compute", "leave")]
-    for call in sorted(calls, key=lambda c: (c.invoke.time, c.invoke.index)):
+    for call in sorted(calls_of(history.calls, "enter", "compute", "leave"), key=when_called):
         op = call.invoke
         if op.f == "enter":
             number_, _ = place(call)
@@ -304,8 +286,8 @@ def came(call: Call) -> int | None:
 
 def _member(call: Call) -> Member:
     ready, at = number_in(call, "ready"), _position(call)
-    began = min((one for one in (ready, at) if one is not None), default=None)
-    return Member(call, came(call), began)
+    first = min((one for one in (ready, at) if one is not None), default=None)
+    return Member(call, came(call), first)
 
 
 def _position(call: Call | None) -> int | None:
@@ -354,14 +336,13 @@ class Pace:
             return Result(VALID, None, data)
         what = "begin" if call.invoke.f == "enter" else "end"
         sentence = (
-            f"the barrier stands still: process {call.invoke.process} waited {show(longest)} for "
+            f"the barrier stands still: {who(call)} waited {show(longest)} for "
             f"round {one.number} to {what}, which all had asked for, while there was no fault; "
             f"the limit is {show(self._limit)}"
         )
         others = [c for c in one.asked if c is not call and what == "begin"]
         said = f"the barrier was stuck for {show(longest)}, though there was no fault"
-        drawn = replace(anomaly(history, call, others, (), sentence), headline=said)
-        return Result(INVALID, sentence, data, (drawn,))
+        return result_of(history, [Violation(Rule("stuck", said), sentence, call, others)], data)
 
     def _waits(self, one: Round) -> Iterator[tuple[Call, Span]]:
         """For the beginning and the end of a round, who waited longest, and from when all had asked
@@ -377,12 +358,7 @@ class Pace:
 
 def _longest(calls: Sequence[Call], since: Nanos) -> Iterator[tuple[Call, Span]]:
     """Of those who asked before, the one that was answered last."""
-    answered = [
-        (call.completion.time, call)
-        for call in calls
-        if call.completion is not None and call.invoke.time <= since
-        if call.is_ok or call.completion.time > since
-    ]
-    if answered:
-        time, call = max(answered, key=lambda entry: entry[0])
-        yield call, (min(since, time), time)
+    over = [call for call in calls if call.completion and call.invoke.time <= since]
+    if waited := [call for call in over if call.is_ok or call.end > since]:
+        last = max(waited, key=lambda call: call.end)
+        yield last, (min(since, last.end), last.end)

@@ -23,21 +23,17 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker import wording
-from weaklink.checker.calls import by_end, by_key, number
-from weaklink.checker.violation import Violation, edge, judged, who, zxid
+from weaklink.checker.calls import answered, by_end, by_key, calls_of, number
+from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
-MIX = "mixed configuration"
-UNASKED = "configuration from nowhere"
-BACK = "older configuration"
-EARLY = "configuration not ready yet"
-HEADLINES = {
-    MIX: "a client read a mix of different configurations",
-    UNASKED: "a client read a configuration that nobody had written",
-    BACK: "a client read an outdated configuration",
-    EARLY: "a client read a configuration before it was ready",
-}
+MIX = Rule("mixed configuration", "a client read a mix of different configurations")
+UNASKED = Rule(
+    "configuration from nowhere", "a client read a configuration that nobody had written"
+)
+BACK = Rule("older configuration", "a client read an outdated configuration")
+EARLY = Rule("configuration not ready yet", "a client read a configuration before it was ready")
 
 MOST_CORE = 3  # configurations of a mix that are drawn
 
@@ -52,30 +48,28 @@ class Config:
         ready, those of unknown outcome, reads, and each broken rule. Unknown where nothing was
         read, where values, zxids or sessions are missing, or where two of a key were written at a
         time."""
-        calls = [call for call in history.calls if call.invoke.f in ("configure", "read")]
-        violations: list[Violation] = []
-        for group in by_key(calls):
-            violations += _violations(group)
-        asked = [call for call in calls if call.invoke.f == "configure"]
+        calls = calls_of(history.calls, "configure", "read")
+        violations = [one for group in by_key(calls) for one in _violations(group)]
+        asked = calls_of(calls, "configure")
         data: dict[str, Any] = {
             "ready": sum(call.is_ok for call in asked),
-            "unknown": sum(not call.is_ok and not call.is_failed for call in asked),
-            "reads": sum(call.is_ok for call in calls if call.invoke.f == "read"),
+            "unknown": sum(call.is_unsure for call in asked),
+            "reads": len(answered(calls, "read")),
         }
-        return judged(history, violations, HEADLINES, data, _missing(calls))
+        return counted(history, violations, data, _missing(calls))
 
 
 def _missing(calls: Sequence[Call]) -> str | None:
     """What is missing to judge by, in words."""
     oks = [call for call in calls if call.is_ok]
-    reads = [call for call in oks if call.invoke.f == "read"]
+    reads = calls_of(oks, "read")
     if not reads:
         return "no configuration was read"
     if not all(isinstance(call.result, (list, tuple)) for call in reads):
         return "a read does not say what it found"
     if any(call.position is None for call in oks):
         return "an operation says no zxid"
-    if any(call.completion.session is UNSET for call in reads if call.completion):
+    if any(call.last.session is UNSET for call in reads):
         return "a read says no session"
     if not all(map(_is_ordered, by_key(calls))):
         return "configurations were not asked for one after the other, by number"
@@ -84,7 +78,7 @@ def _missing(calls: Sequence[Call]) -> str | None:
 
 def _is_ordered(group: Sequence[Call]) -> bool:
     """Whether configurations were asked for one at a time, in the order of their numbers."""
-    asked = [call for call in group if call.invoke.f == "configure"]
+    asked = calls_of(group, "configure")
     return all(
         one.completion is not None
         and one.end <= other.invoke.time
@@ -103,13 +97,12 @@ def _position(call: Call) -> int:
 
 
 def _parts(read: Call) -> Sequence[Any]:
-    value = read.result
-    return value if isinstance(value, (list, tuple)) else ()
+    return read.result if isinstance(read.result, (list, tuple)) else ()
 
 
 def _violations(group: Sequence[Call]) -> Iterator[Violation]:
     asked = {_number(call): call for call in group if call.invoke.f == "configure"}
-    reads = [call for call in group if call.invoke.f == "read" and call.is_ok and _parts(call)]
+    reads = [call for call in answered(group, "read") if _parts(call)]
     whole: list[Call] = []
     for read in reads:
         strange = [value for value in _parts(read) if not _is_possible(_writer(asked, value), read)]
@@ -151,7 +144,7 @@ def _nowhere(read: Call, value: Any, call: Call | None) -> Violation:
     text = f"{who(read)} read configuration {value} of key {read.invoke.key}, {why}"
     core = () if call is None else (call,)
     forces = tuple(edge(c, read, "wr", str(value)) for c in core)
-    return Violation(UNASKED, read, core, forces, text)
+    return Violation(UNASKED, text, read, core, forces)
 
 
 def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
@@ -164,7 +157,7 @@ def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
     )
     core = tuple(call for call in asked.values() if call.invoke.time <= read.end)[:1]
     forces = tuple(edge(read, call, "rw", f"part {part} is nothing yet") for call in core)
-    return Violation(EARLY, read, core, forces, text)
+    return Violation(EARLY, text, read, core, forces)
 
 
 def _mix(read: Call, asked: dict[int, Call]) -> Violation:
@@ -179,7 +172,7 @@ def _mix(read: Call, asked: dict[int, Call]) -> Violation:
     forces = [edge(asked[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
     old = next(i for i, value in enumerate(seen) if value != changed)
     forces.append(edge(read, new, "rw", f"part {old + 1} is not {changed} yet"))
-    return Violation(MIX, read, tuple(asked[n] for n in numbers), tuple(forces), text)
+    return Violation(MIX, text, read, tuple(asked[n] for n in numbers), forces)
 
 
 # C3
@@ -190,8 +183,7 @@ def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violati
     newest: dict[Any, Call] = {}
     written = [call for call in asked.values() if call.is_ok]
     for call in by_end((*whole, *written)):
-        assert call.completion is not None
-        session = call.completion.session
+        session = call.last.session
         if session is UNSET:
             continue
         before = newest.get(session)
@@ -213,7 +205,7 @@ def _older(read: Call, before: Call, asked: dict[int, Call], why: str) -> Violat
     text = f"{who(read)} read configuration {old} of key {read.invoke.key}, though {why}"
     forces = [edge(asked[old], read, "wr", str(old)), edge(read, before, "rw", f"before {new}")]
     forces.append(edge(before, read, "rt", f"{new} was seen"))
-    return Violation(BACK, read, (asked[old], before), tuple(forces), text)
+    return Violation(BACK, text, read, (asked[old], before), forces)
 
 
 # C4 and C5
@@ -245,4 +237,4 @@ def _too_early(read: Call, write: Call) -> Violation:
         edge(write, read, "wr", str(_config(read))),
         edge(read, write, "ww", f"{at}, then {there}"),
     )
-    return Violation(EARLY, read, (write,), forces, text)
+    return Violation(EARLY, text, read, (write,), forces)

@@ -21,19 +21,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
-from weaklink.checker.calls import by_end, by_key, greatest_before, number
-from weaklink.checker.violation import Violation, edge, judged, who, zxid
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Edge, Result
+from weaklink.checker.calls import answered, by_end, by_key, calls_of, greatest_before, number
+from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who, zxid
+from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import Call, History
 
-LOST = "lost update"
-BACK = "counter went back"
-TWICE = "counted twice"
-HEADLINES = {
-    LOST: "an acknowledged increment is missing from the counter",
-    BACK: "the counter went back",
-    TWICE: "the counter is higher than its increments allow",
-}
+LOST = Rule("lost update", "an acknowledged increment is missing from the counter")
+BACK = Rule("counter went back", "the counter went back")
+TWICE = Rule("counted twice", "the counter is higher than its increments allow")
 
 
 class Count:
@@ -45,22 +40,23 @@ class Count:
         """Invalid with the first broken rule in words; `data` counts increments by outcome, reads,
         the highest value of all counters together, and each broken rule. Unknown where nothing was
         incremented, or values or zxids are missing."""
-        calls = [call for call in history.calls if call.invoke.f in ("increment", "read")]
+        calls = calls_of(history.calls, "increment", "read")
         violations: list[Violation] = []
         total = 0
         for group in by_key(calls):
-            increments, seen = _increments(group), _answered(group)
+            seen = by_end(call for call in group if call.is_ok and number(call.result) is not None)
+            increments = sorted(calls_of(seen, "increment"), key=_value)
             violations += [*_lost_increments(increments), *_zxids(seen), *_times(seen)]
             violations += _unmade(increments, seen, group)
             total += max(map(_value, seen), default=0)
-        asked = [call for call in calls if call.invoke.f == "increment"]
+        asked = calls_of(calls, "increment")
         data: dict[str, Any] = {
             "made": sum(call.is_ok for call in asked),
             "unknown": sum(call.is_unsure for call in asked),
-            "reads": sum(call.is_ok for call in calls if call.invoke.f == "read"),
+            "reads": len(answered(calls, "read")),
             "total": total,
         }
-        return judged(history, violations, HEADLINES, data, _missing(calls))
+        return counted(history, violations, data, _missing(calls))
 
 
 def _missing(calls: Iterable[Call]) -> str | None:
@@ -68,9 +64,8 @@ def _missing(calls: Iterable[Call]) -> str | None:
     oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "increment" for call in oks):
         return "nothing was incremented"
-    if any(_value(call) < (call.invoke.f == "increment") for call in oks) or any(
-        number(call.result) is None for call in oks
-    ):
+    least = {"read": 0, "increment": 1}
+    if any(number(call.result) is None or call.result < least[call.invoke.f] for call in oks):
         return "an operation does not say the counter's value"
     if any(call.position is None for call in oks):
         return "an operation says no zxid"
@@ -79,18 +74,6 @@ def _missing(calls: Iterable[Call]) -> str | None:
 
 def _value(call: Call) -> int:
     return number(call.result) or 0
-
-
-def _increments(group: Sequence[Call]) -> list[Call]:
-    """The increments that came out ok, by value."""
-    oks = [call for call in _answered(group) if call.invoke.f == "increment"]
-    return sorted(oks, key=_value)
-
-
-def _answered(group: Sequence[Call]) -> list[Call]:
-    """All that say a value, by the time of their return."""
-    oks = [call for call in group if call.is_ok and number(call.result) is not None]
-    return by_end(oks)
 
 
 # N1 and N2
@@ -112,7 +95,7 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
             edge(a, b, "order", f"{at}, then {after}"),
             edge(b, a, "unseen", f"made {value} of {value - 1}"),
         )
-        yield Violation(LOST, b, (a,), forces, text)
+        yield Violation(LOST, text, b, (a,), forces)
 
 
 def _zxids(seen: Sequence[Call]) -> Iterator[Violation]:
@@ -148,12 +131,15 @@ def _unfit(call: Call, before: Call) -> Violation:
     is_read = call.invoke.f == "read"
     forces = (
         edge(before, call, "order", f"{there}, then {at}"),
-        edge(
-            call, before, "unseen" if is_read else "order", f"{_value(call)}, not {_value(before)}"
-        ),
+        edge(call, before, _kind(call), f"{_value(call)}, not {_value(before)}"),
     )
     is_lost = is_read and _value(call) < _value(before)
-    return Violation(LOST if is_lost else BACK, call, (before,), forces, text)
+    return Violation(LOST if is_lost else BACK, text, call, (before,), forces)
+
+
+def _kind(call: Call) -> str:
+    """The kind of the edge from a call to one whose value it should have seen."""
+    return "unseen" if call.invoke.f == "read" else "order"
 
 
 def _verb(call: Call) -> str:
@@ -176,16 +162,9 @@ def _times(seen: Sequence[Call]) -> Iterator[Violation]:
             f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key}, though "
             f"{who(top)} had {_verb(top)} {_value(top)} before it asked"
         )
-        forces = (
-            edge(top, call, "rt", ""),
-            edge(
-                call,
-                top,
-                "unseen" if is_read else "order",
-                f"{_value(call)} is below {_value(top)}",
-            ),
-        )
-        yield Violation(LOST if is_read else BACK, call, (top,), forces, text)
+        below = f"{_value(call)} is below {_value(top)}"
+        forces = (edge(top, call, "rt"), edge(call, top, _kind(call), below))
+        yield Violation(LOST if is_read else BACK, text, call, (top,), forces)
 
 
 # N4
@@ -232,10 +211,8 @@ def _nobody(value: int, first: Call, increments: Sequence[Call]) -> Violation:
         f"{who(first)} {_verb(first)} {_value(first)} of counter {first.invoke.key}{since}: no "
         f"increment that was answered made {value}, nor can one of unknown outcome have made it"
     )
-    forces: list[Edge] = [
-        edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last
-    ]
-    return Violation(TWICE, first, tuple(last), tuple(forces), text)
+    forces = [edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last]
+    return Violation(TWICE, text, first, last, forces)
 
 
 class Retries:
@@ -253,12 +230,8 @@ class Retries:
     def check(self, history: History, budget: Budget) -> Result:
         """`data`: n, requests, `refused` (tries), and the fewest and the most requests there can
         be; where all is well, a `statement` that says so."""
-        increments = [call for call in history.calls if call.invoke.f == "increment"]
-        counts = [
-            number(call.result) or 0
-            for call in history.calls
-            if call.invoke.f == "requests" and call.is_ok
-        ]
+        increments = calls_of(history.calls, "increment")
+        counts = [_value(call) for call in answered(history.calls, "requests")]
         n, requests = len(increments), sum(counts)
         data: dict[str, Any] = {
             "n": n,
@@ -282,7 +255,7 @@ class Retries:
             f"is not 2 for each try, or not from {2 * n} to {most(n)}"
         )
         said = f"{n} increments needed an unexpected number of requests: {requests:,}"
-        return Result(INVALID, text, data, headline=said)
+        return result_of(history, [Violation(Rule("requests", said), text)], data)
 
 
 def most(n: int) -> int:

@@ -23,7 +23,6 @@ from msgspec import UNSET
 
 from weaklink.checker import wording
 from weaklink.checker.recipes.lock import (
-    HEADLINES as OF_LOCKS,
     LEADER,
     Section,
     by_lock,
@@ -35,17 +34,15 @@ from weaklink.checker.recipes.lock import (
     two,
     went_back,
 )
-from weaklink.checker.violation import Violation, edge, judged, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.history import Call, History
 
-FELL = "older leader after a newer one"
-AFTER = "led after its session had ended"
-HEADLINES = OF_LOCKS | {
-    FELL: "an older leader was elected after a newer one",
-    AFTER: "a leader went on writing after its session had ended",
-}
+FELL = Rule("older leader after a newer one", "an older leader was elected after a newer one")
+AFTER = Rule(
+    "led after its session had ended", "a leader went on writing after its session had ended"
+)
 
 
 class Leader:
@@ -63,12 +60,8 @@ class Leader:
         data = _figures(elected)
         if missing := lacks(elected, LEADER):
             return Result(UNKNOWN, missing, data)
-        return judged(
-            history,
-            [violation for group in by_lock(elected) for violation in _violations(group)],
-            HEADLINES,
-            data,
-        )
+        violations = [one for group in by_lock(elected) for one in _violations(group)]
+        return counted(history, violations, data)
 
 
 def _violations(group: Sequence[Section]) -> Iterator[Violation]:
@@ -95,28 +88,26 @@ def _out_of_turn(new: Section, old: Section) -> Violation:
     a, b = zxid(new.token), zxid(old.token)
     at, after = zxid(new.held_at), zxid(old.held_at)
     text = (
-        f"process {old.acquire.invoke.process} with token {b} was the first in line at zxid "
-        f"{after}, and so in line all along, though process {new.acquire.invoke.process} with the "
+        f"{who(old.acquire)} with token {b} was the first in line at zxid "
+        f"{after}, and so in line all along, though {who(new.acquire)} with the "
         f"newer token {a} had led since zxid {at}"
     )
     forces = (
         edge(new.acquire, old.acquire, "zxid", f"{at}, then {after}"),
         edge(old.acquire, new.acquire, "token", f"{b} is below {a}"),
     )
-    return Violation(FELL, old.acquire, (new.acquire,), forces, text)
+    return Violation(FELL, text, old.acquire, (new.acquire,), forces)
 
 
 def _went_on(group: Sequence[Section]) -> Iterator[Violation]:
     """Breaches of L2: writes of a leader whose session had ended."""
     for section in group:
         for call in section.writes:
-            done = call.completion
-            if not call.is_ok or done is None or section.session is None:
-                continue
-            if done.session is UNSET or done.session == section.session:
+            session = call.last.session
+            if not call.is_ok or section.session is None or session in (UNSET, section.session):
                 continue
             text = (
-                f"{wording.say(call)} was accepted in session {done.session}, but what "
+                f"{wording.say(call)} was accepted in session {session}, but what "
                 f"it leads by, token {zxid(section.token)}, is of session {section.session}: that "
                 f"one was over, and its client knew"
             )
@@ -124,7 +115,7 @@ def _went_on(group: Sequence[Section]) -> Iterator[Violation]:
                 edge(section.acquire, call, "rt", f"token {zxid(section.token)}"),
                 edge(call, section.acquire, "token", "of a session that was over"),
             )
-            yield Violation(AFTER, call, (section.acquire,), forces, text)
+            yield Violation(AFTER, text, call, (section.acquire,), forces)
 
 
 def _figures(sections: Sequence[Section]) -> dict[str, Any]:

@@ -20,18 +20,28 @@ woken (`Herd`, `Messages`), and whether a free lock goes to somebody who waits (
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
-from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.calls import by_key, greatest_before, name_of, number, number_in
+from weaklink.checker.calls import (
+    answered,
+    by_key,
+    calls_of,
+    greatest_before,
+    grouped,
+    name_of,
+    number,
+    number_in,
+    when_called,
+)
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation, anomaly, edge, judged, who, zxid
+from weaklink.checker.spans import Span, union, without
+from weaklink.checker.violation import Rule, Violation, counted, edge, in_all, result_of, who, zxid
 from weaklink.harness.clock import Nanos, duration, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Edge, Result
+from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import bands
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INFO, WATCH
@@ -45,8 +55,8 @@ class Speech(Struct, frozen=True):
 
     takes: str = "acquire"
     gives: str = "release"
-    two: str = "two holders"
-    stale: str = "stale holder's write"
+    two: Rule = Rule("two holders", "two clients held the lock at once")
+    stale: Rule = Rule("stale holder's write", "a client wrote after it had lost the lock")
     held: str = "held the lock"
     had: str = "held it"
     gave: str = "gave it up"
@@ -61,8 +71,8 @@ LOCK = Speech()
 LEADER = Speech(
     takes="lead",
     gives="resign",
-    two="two leaders",
-    stale="stale leader's write",
+    two=Rule("two leaders", "two clients were leader at once"),
+    stale=Rule("stale leader's write", "a former leader wrote after a new one had taken over"),
     held="led",
     had="led",
     gave="resigned",
@@ -105,7 +115,7 @@ class Section(Struct):
     @property
     def session(self) -> Any:
         """The session that owns the lock's znode; None where the history does not say."""
-        owner = self.acquire.completion.session if self.acquire.completion else UNSET
+        owner = self.acquire.last.session
         return None if owner is UNSET else owner
 
     @property
@@ -118,12 +128,12 @@ def sections(history: History, speech: Speech = LOCK) -> list[Section]:
     """In the order in which they were acquired. A process holds a lock (by key) once at a time."""
     acquired: list[Section] = []
     held: dict[tuple[Any, Any], Section] = {}
-    for call in sorted(history.calls, key=_order):
+    for call in sorted(history.calls, key=when_called):
         op, done = call.invoke, call.completion
-        place = (op.process, _hashable(op.key))
+        place = (op.process, name_of(op.key))
         current = held.get(place)
         if op.f == speech.takes and call.is_ok:
-            current = held[place] = _section(call)
+            current = held[place] = Section(call, _token(call), call.position, [], [])
             acquired.append(current)
         elif current is not None and op.f == "write":
             current.writes.append(call)
@@ -139,28 +149,13 @@ def sections(history: History, speech: Speech = LOCK) -> list[Section]:
     return sorted(acquired, key=lambda section: section.start)
 
 
-def _order(call: Call) -> tuple[int, int]:
-    return call.invoke.time, call.invoke.index
-
-
-def _section(call: Call) -> Section:
-    return Section(call, _token(call), call.position, [], [])
-
-
 def _token(acquire: Call) -> int | None:
     return number_in(acquire, "token")
 
 
-def _hashable(key: Any) -> Any:
-    if key is UNSET:
-        return None
-    return tuple(key) if isinstance(key, list) else key
-
-
 def is_refused(call: Call) -> bool:
     """Whether the guard turned a write away."""
-    done = call.completion
-    return done is not None and call.is_failed and done.code == "refused"
+    return call.is_failed and call.last.code == "refused"
 
 
 class Lock:
@@ -180,10 +175,8 @@ class Lock:
         data = _figures(acquired)
         if missing := lacks(acquired, LOCK):
             return Result(UNKNOWN, missing, data)
-        violations = [
-            violation for group in by_lock(acquired) for violation in self._violations(group)
-        ]
-        return judged(history, violations, HEADLINES, data)
+        violations = [one for group in by_lock(acquired) for one in self._violations(group)]
+        return counted(history, violations, data)
 
     def _violations(self, group: Sequence[Section]) -> Iterator[Violation]:
         yield from twice(group)
@@ -230,7 +223,9 @@ class Atomicity:
         torn = [(section, call) for section, call in reads if _is_torn(_values(call))]
         data = {"reads": len(reads), "torn": len(torn), "repaired": _repaired(history)}
         if torn:
-            return _result(history, data, *torn[0])
+            first = _half_done(history, *torn[0])
+            cause = first.words + in_all(len(torn), "in all")
+            return result_of(history, [first], data, cause=cause)
         if not any(value is not None for _, call in reads for value in _values(call)):
             return Result(UNKNOWN, "nobody read what was written under the lock", data)
         return Result(VALID, None, data)
@@ -246,39 +241,23 @@ def _is_torn(values: Sequence[Any]) -> bool:
 
 
 def _repaired(history: History) -> int:
-    repairs = (call for call in history.calls if call.invoke.f == "repair" and call.is_ok)
-    return sum(number(call.result) or 0 for call in repairs)
+    return sum(number(call.result) or 0 for call in answered(history.calls, "repair"))
 
 
-def _result(history: History, data: dict[str, Any], section: Section, read: Call) -> Result:
-    values = _values(read)
-    writers = _writers(history, read)
-    left = [call for call in writers if not call.is_ok]
-    who = f"process {read.invoke.process}, which held the lock with token {zxid(section.token)}"
-    text = f"half-done work: {who}, read {list(values)}"
-    edges: list[Edge] = [edge(section.acquire, read, "rt", "held the lock")]
-    for call in left[:1]:
-        count = sum(value == call.invoke.value for value in values)
+def _half_done(history: History, section: Section, read: Call) -> Violation:
+    values, token = _values(read), zxid(section.token)
+    writes = calls_of(history.calls, "write")
+    writers = [c for c in writes if c.invoke.key == read.invoke.key and c.invoke.value in values]
+    text = f"{who(read)}, which held the lock with token {token}, read {list(values)}"
+    if left := next((call for call in writers if not call.is_ok), None):
         text += (
-            f": process {call.invoke.process} ended after it had written {call.invoke.value} to "
-            f"{count} of {len(values)} znodes, and nobody put that right"
+            f": {who(left)} ended after it had written {left.invoke.value} to "
+            f"{values.count(left.invoke.value)} of {len(values)} znodes, and nobody put that right"
         )
+    edges = [edge(section.acquire, read, "rt", "held the lock")]
     edges += [edge(call, read, "wr", str(call.invoke.value)) for call in writers]
-    drawn = anomaly(history, read, (section.acquire, *writers), edges, text)
-    more = f" ({data['torn']} in all)" if data["torn"] > 1 else ""
-    drawn = replace(drawn, headline="a client that held the lock found half-done work")
-    return Result(INVALID, text + more, data, (drawn,))
-
-
-def _writers(history: History, read: Call) -> list[Call]:
-    """Whose values a read saw, by invocation."""
-    return [
-        call
-        for call in history.calls
-        if call.invoke.f == "write"
-        and call.invoke.key == read.invoke.key
-        and call.invoke.value in _values(read)
-    ]
+    rule = Rule("half-done work", "a client that held the lock found half-done work")
+    return Violation(rule, text, read, (section.acquire, *writers), edges).named
 
 
 MIN_ACQUIRES = 20  # acquires, below which a mean says nothing
@@ -313,20 +292,19 @@ class Herd:
         if self._most is None:
             return Result(VALID, None, data)
         if len(acquired) < MIN_ACQUIRES:
-            return Result(
-                UNKNOWN, f"only {len(acquired)} of {MIN_ACQUIRES} acquires came out ok", data
-            )
+            cause = f"only {len(acquired)} of {MIN_ACQUIRES} acquires came out ok"
+            return Result(UNKNOWN, cause, data)
         if sum(events) <= self._most * asked:
             return Result(VALID, None, data)
         worst = max(acquired, key=lambda section: _count(section.acquire, "events"))
         sentence = (
             f"the herd is woken: {sum(events)} wake-ups for {asked} acquires, where a scalable "
-            f"lock needs one each; process {worst.acquire.invoke.process} was woken "
+            f"lock needs one each; {who(worst.acquire)} was woken "
             f"{_count(worst.acquire, 'events')} times before it got the lock"
         )
-        drawn = anomaly(history, worst.acquire, (), (), sentence)
         said = f"the lock woke its waiters {sum(events):,} times for {asked:,} acquires"
-        return Result(INVALID, sentence, data, (replace(drawn, headline=said),))
+        violation = Violation(Rule("woken most often", said), sentence, worst.acquire)
+        return result_of(history, [violation], data)
 
 
 class Messages:
@@ -346,11 +324,11 @@ class Messages:
     def check(self, history: History, budget: Budget) -> Result:
         """`data`: n, requests, events, their sum `messages`, what was `expected`, and where
         they are the same, a `statement` that says so."""
-        done = [c for c in history.calls if c.invoke.f in ("acquire", "release")]
+        done = calls_of(history.calls, "acquire", "release")
         n = len({call.invoke.process for call in done})
         oks = [call for call in done if call.is_ok]
         requests = sum(_count(call, "requests") for call in oks)
-        events = sum(op.process == WATCH and op.f == WATCH for op in history.ops)
+        events = len(history.watched(WATCH))
         expected = messages(self._kind, n)
         data: dict[str, Any] = {
             "n": n,
@@ -373,7 +351,7 @@ class Messages:
             f"{events} watch events, {requests + events} messages in all, not {expected}"
         )
         said = f"the lock needed {requests + events:,} messages, not {expected:,}"
-        return Result(INVALID, text, data, headline=said)
+        return result_of(history, [Violation(Rule("messages", said), text)], data)
 
 
 def messages(kind: str, n: int) -> int:
@@ -392,9 +370,6 @@ def messages(kind: str, n: int) -> int:
 def _count(call: Call, name: str) -> int:
     """How many requests or events an operation says that it took."""
     return number_in(call, name) or 0
-
-
-Span = tuple[Nanos, Nanos]
 
 
 class Progress:
@@ -418,8 +393,7 @@ class Progress:
         orphans: bool = False,
         speech: Speech = LOCK,
     ) -> None:
-        self._speech = speech
-        self._orphans = orphans
+        self._speech, self._orphans = speech, orphans
         self._limit, self._session, self._after = map(duration, (limit, session, after))
 
     def check(self, history: History, budget: Budget) -> Result:
@@ -450,13 +424,12 @@ class Progress:
         if end - start <= self._limit:
             return Result(VALID, None, data)
         sentence = (
-            f"{self._speech.idle}: process {call.invoke.process} {self._speech.vacant} "
+            f"{self._speech.idle}: {who(call)} {self._speech.vacant} "
             f"for {show(end - start)} from {show(start)} on, while there was no fault; the "
             f"limit is {show(self._limit)}"
         )
         said = f"{self._speech.idle} for {show(end - start)}, though there was no fault"
-        drawn = replace(anomaly(history, call, (), (), sentence), headline=said)
-        return Result(INVALID, sentence, data, (drawn,))
+        return result_of(history, [Violation(Rule("stuck", said), sentence, call)], data)
 
 
 def excuses(
@@ -465,12 +438,12 @@ def excuses(
     """When a recipe need not go on (see Progress): for one key, since a client that ended was
     concerned with one only. A new leader gives each session its whole time again, so a fault before
     a session has run out makes it longer."""
-    faults = sorted(bands(history), key=lambda fault: fault.start)
+    faults = bands(history)
     spans = [(fault.start, fault.end + after) for fault in faults]
     name = name_of(key)
     for op in history.ops:
         given_up = orphans and op.f == "session" and op.value == "closed"
-        retired = isinstance(op.process, int) and op.type == INFO and name_of(op.key) == name
+        retired = op.is_client and op.type == INFO and name_of(op.key) == name
         if not given_up and not retired:
             continue
         over = op.time + session
@@ -491,55 +464,18 @@ def _waiting(calls: Sequence[Call], span: Span, last: Nanos) -> Call:
     return min(during or calls, key=lambda call: call.invoke.time)
 
 
-def union(spans: Iterable[Span]) -> list[Span]:
-    """Join spans that touch; the result is in order."""
-    joined: list[Span] = []
-    for start, end in sorted(spans):
-        if joined and start <= joined[-1][1]:
-            joined[-1] = (joined[-1][0], max(joined[-1][1], end))
-        else:
-            joined.append((start, end))
-    return joined
-
-
-def without(spans: Sequence[Span], holes: Sequence[Span]) -> list[Span]:
-    """What is left of spans without the holes; both in order, without overlaps."""
-    left: list[Span] = []
-    for start, end in spans:
-        for a, b in holes:
-            if b <= start or a >= end:
-                continue
-            if a > start:
-                left.append((start, a))
-            start = max(start, b)
-        if start < end:
-            left.append((start, end))
-    return left
-
-
 # Tokens: what only one may have at a time, judged by the order of fencing tokens.
 #
 # A leader has the rules T1 to T5 too (checker.recipes.leader). A `group` is all sections of one
 # lock, by the time of their return.
 
-TWICE = "token given twice"
-BACK = "token went back"
-HEADLINES = {
-    TWICE: "a fencing token was given out twice",
-    BACK: "a fencing token was lower than an earlier one",
-    LOCK.two: "two clients held the lock at once",
-    LOCK.stale: "a client wrote after it had lost the lock",
-    LEADER.two: "two clients were leader at once",
-    LEADER.stale: "a former leader wrote after a new one had taken over",
-}
+TWICE = Rule("token given twice", "a fencing token was given out twice")
+BACK = Rule("token went back", "a fencing token was lower than an earlier one")
 
 
 def by_lock(sections: Sequence[Section]) -> list[list[Section]]:
     """The sections of each lock."""
-    groups: dict[Hashable, list[Section]] = {}
-    for section in sections:
-        groups.setdefault(name_of(section.key), []).append(section)
-    return list(groups.values())
+    return list(grouped(sections, lambda section: name_of(section.key)).values())
 
 
 def lacks(sections: Sequence[Section], speech: Speech) -> str | None:
@@ -569,7 +505,7 @@ def twice(group: Sequence[Section]) -> Iterator[Violation]:
             a, b, token = other.acquire, section.acquire, zxid(section.token)
             text = f"{who(a)} and {who(b)} were both given {token}, which is one znode's"
             forces = (edge(a, b, "zxid", token), edge(b, a, "zxid", token))
-            yield Violation(TWICE, b, (a,), forces, text)
+            yield Violation(TWICE, text, b, (a,), forces)
 
 
 def went_back(group: Sequence[Section]) -> Iterator[Violation]:
@@ -582,8 +518,8 @@ def went_back(group: Sequence[Section]) -> Iterator[Violation]:
             continue
         old, new = zxid(_token(b)), zxid(_token(a))
         text = f"{who(b)} was given {old}, though {who(a)} had been given {new} before it asked"
-        forces = (edge(a, b, "rt", ""), edge(b, a, "token", f"{old} is below {new}"))
-        yield Violation(BACK, b, (a,), forces, text)
+        forces = (edge(a, b, "rt"), edge(b, a, "token", f"{old} is below {new}"))
+        yield Violation(BACK, text, b, (a,), forces)
 
 
 # T3
@@ -592,14 +528,12 @@ def went_back(group: Sequence[Section]) -> Iterator[Violation]:
 def two(group: Sequence[Section], speech: Speech) -> Iterator[Violation]:
     """T3: who held it in a state before the one in which an earlier one itself gave it up."""
     known = [section for section in group if section.held_at is not None]
-    last: Section | None = None  # of those that gave it up themselves, who did so last
+    last, freed = None, -1  # of those that gave it up themselves, who did so last, and where
     for section in sorted(known, key=lambda s: s.held_at or 0):
-        assert section.held_at is not None
-        if last is not None and last.freed_at is not None and section.held_at < last.freed_at:
+        if last is not None and (section.held_at or 0) < freed:
             yield _both(last, section, speech)
-        if section.freed_at is not None:
-            keep = last.freed_at if last is not None and last.freed_at is not None else -1
-            last = section if section.freed_at > keep else last
+        if section.freed_at is not None and section.freed_at > freed:
+            last, freed = section, section.freed_at
 
 
 def _both(a: Section, b: Section, speech: Speech) -> Violation:
@@ -614,7 +548,7 @@ def _both(a: Section, b: Section, speech: Speech) -> Violation:
         edge(b.acquire, a.release, "zxid", f"{zxid(b.held_at)}, then {zxid(a.freed_at)}"),
         edge(a.release, b.acquire, "token", "must be over first"),
     )
-    return Violation(speech.two, b.acquire, (a.acquire, a.release), forces, text)
+    return Violation(speech.two, text, b.acquire, (a.acquire, a.release), forces)
 
 
 # T4 and T5
@@ -643,19 +577,17 @@ def stale(group: Sequence[Section], speech: Speech, *, guarded: bool) -> Iterato
 def _overtaken(speech: Speech, old: Section, late: Call, new: Section, before: Call) -> Violation:
     a, b = zxid(old.token), zxid(new.token)
     at, after = zxid(late.position), zxid(before.position)
+    forces = [edge(old.acquire, late, "rt", f"token {a}")]
     if before is new.acquire:
         did = f"{who(before)} had {speech.had} with token {b} since zxid {after}"
+        forces.append(edge(before, late, "zxid", f"{after}, then {at}"))
     else:
         did = f"{wording.say(before)} with the newer token {b} had been at zxid {after}"
+        forces.append(edge(new.acquire, before, "rt", f"token {b}"))
+        forces.append(edge(before, late, "order", f"{after}, then {at}"))
+    forces.append(edge(late, new.acquire, "token", f"{a} is below {b}"))
     text = (
         f"{wording.say(late)} with token {a} was accepted at zxid {at}, though {did}: "
-        f"process {late.invoke.process} {speech.lost}"
+        f"{who(late)} {speech.lost}"
     )
-    forces = [edge(old.acquire, late, "rt", f"token {a}")]
-    if before is not new.acquire:
-        forces.append(edge(new.acquire, before, "rt", f"token {b}"))
-    forces.append(
-        edge(before, late, "order" if before is not new.acquire else "zxid", f"{after}, then {at}")
-    )
-    forces.append(edge(late, new.acquire, "token", f"{a} is below {b}"))
-    return Violation(speech.stale, late, (old.acquire, new.acquire, before), tuple(forces), text)
+    return Violation(speech.stale, text, late, (old.acquire, new.acquire, before), forces)

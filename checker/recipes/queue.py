@@ -20,26 +20,27 @@ unknown: what is lost might still be there.
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from weaklink.checker.calls import answered, by_end, by_key, greatest_before, number
+from weaklink.checker.calls import (
+    answered,
+    by_end,
+    by_key,
+    calls_of,
+    first_from,
+    greatest_before,
+    number,
+)
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation, edge, judged, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
-TWICE = "taken twice"
-NOWHERE = "item from nowhere"
-ORDER = "out of order"
-LOST = "item lost"
-HEADLINES = {
-    TWICE: "the queue delivered an item twice",
-    NOWHERE: "the queue delivered an item that had not been put in",
-    ORDER: "items of the queue are out of order",
-    LOST: "the queue lost an acknowledged item",
-}
+TWICE = Rule("taken twice", "the queue delivered an item twice")
+NOWHERE = Rule("item from nowhere", "the queue delivered an item that had not been put in")
+ORDER = Rule("out of order", "items of the queue are out of order")
+LOST = Rule("item lost", "the queue lost an acknowledged item")
 
 EMPTY = "no-node"
 
@@ -53,24 +54,20 @@ class Queue:
         """Invalid with the first broken rule in words; `data` counts puts and takes that came out
         ok, those of unknown outcome, takes that found nothing, and each broken rule. Unknown where
         nothing was taken, numbers or zxids are missing, or a queue was not drained."""
-        calls = [call for call in history.calls if call.invoke.f in ("put", "take")]
+        calls = calls_of(history.calls, "put", "take")
         violations: list[Violation] = []
         for group in by_key(calls):
             puts, takes = _answered(group, "put"), _answered(group, "take")
-            violations += [
-                *_taken_twice(takes),
-                *_nowhere(takes, group),
-                *_order(puts),
-                *_order(takes),
-            ]
-            violations += [*_out_of_order([*puts, *takes]), *_lost(puts, group)]
+            violations += [*_taken_twice(takes), *_nowhere(takes, group)]
+            violations += [*_order(puts), *_order(takes), *_out_of_order([*puts, *takes])]
+            violations += _lost(puts, group)
         data: dict[str, Any] = {
-            "put": sum(call.is_ok for call in calls if call.invoke.f == "put"),
-            "taken": sum(call.is_ok for call in calls if call.invoke.f == "take"),
+            "put": len(answered(calls, "put")),
+            "taken": len(answered(calls, "take")),
             "unknown": sum(call.is_unsure for call in calls),
             "empty": sum(map(_is_empty, calls)),
         }
-        return judged(history, violations, HEADLINES, data, _missing(calls))
+        return counted(history, violations, data, _missing(calls))
 
 
 def _missing(calls: Sequence[Call]) -> str | None:
@@ -90,9 +87,7 @@ def _missing(calls: Sequence[Call]) -> str | None:
 
 
 def _is_empty(call: Call) -> bool:
-    done = call.completion
-    is_refused = call.invoke.f == "take" and call.is_failed
-    return is_refused and done is not None and done.code == EMPTY
+    return call.invoke.f == "take" and call.is_failed and call.last.code == EMPTY
 
 
 def _item(call: Call) -> int | None:
@@ -121,7 +116,7 @@ def _position(call: Call) -> int:
 
 def _answered(group: Sequence[Call], f: str) -> list[Call]:
     """The calls of `f` that came out ok and say their item, by zxid."""
-    calls = [c for c in group if c.invoke.f == f and c.is_ok and _item(c) is not None]
+    calls = [call for call in answered(group, f) if _item(call) is not None]
     return sorted(calls, key=lambda call: (_position(call), call.invoke.index))
 
 
@@ -149,7 +144,7 @@ def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
                 edge(other, take, "order", f"took {what}"),
                 edge(take, other, "order", f"took {what}"),
             )
-            yield Violation(TWICE, take, (other,), forces, text)
+            yield Violation(TWICE, text, take, (other,), forces)
             break
 
 
@@ -176,7 +171,7 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
         text = f"{who(take)} took {_value(take)} as item {_item(take)} of queue {take.invoke.key}, "
         core = () if put is None else (put,)
         forces = tuple(edge(one, take, "taken", str(_value(take))) for one in core)
-        yield Violation(NOWHERE, take, core, forces, text + why)
+        yield Violation(NOWHERE, text + why, take, core, forces)
 
 
 # Q3
@@ -195,7 +190,7 @@ def _order(calls: Sequence[Call]) -> Iterator[Violation]:
                 edge(top, call, "order", f"{before}, then {after}"),
                 edge(call, top, "order", f"{_item(call)} is below {_item(top)}"),
             )
-            yield Violation(ORDER, call, (top,), forces, text)
+            yield Violation(ORDER, text, call, (top,), forces)
         else:
             top = call
 
@@ -215,10 +210,10 @@ def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
                 f"item {_item(first)} at zxid {there} before it asked"
             )
             forces = (
-                edge(first, call, "rt", ""),
+                edge(first, call, "rt"),
                 edge(call, first, "order", f"{at}, then {there}"),
             )
-            yield Violation(ORDER, call, (first,), forces, text)
+            yield Violation(ORDER, text, call, (first,), forces)
         if first is None or call.end < first.end:
             first = call
 
@@ -230,19 +225,17 @@ def _lost(puts: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
     """Items that must have been there when a take went past them: since when a take of each may
     have happened, against what shows that it was gone."""
     called = _called(group)
-    taken = {_item(call): call for call in group if call.invoke.f == "take" and call.is_ok}
-    takes = [call for call in group if call.invoke.f == "take"]
-    empties = by_end(c for c in takes if _is_empty(c))
-    higher = _firsts([c for c in takes if c.is_ok and _item(c) is not None])
+    takes = answered(group, "take")
+    taken = {_item(call): call for call in takes}
+    empties = by_end(filter(_is_empty, group))
+    first_take = first_from((call for call in takes if _item(call) is not None), _number)
     for put in puts:
-        item = _item(put)
+        item = _number(put)
         since = min(called.get(item, FOREVER), called.get(None, FOREVER))
-        past = [c for c in empties if c.invoke.time > put.end][:1]
-        past += higher(item or 0)
-        for gone in by_end(past)[:1]:
-            if since > gone.end:
-                yield _passed(put, gone)
-                break
+        empty = next((call for call in empties if call.invoke.time > put.end), None)
+        past = by_end(filter(None, (empty, first_take(item + 1))))
+        if past and since > past[0].end:
+            yield _passed(put, past[0])
         else:
             yield from _there(put, taken.get(item), empties)
 
@@ -257,15 +250,14 @@ def _there(put: Call, take: Call | None, empties: Sequence[Call]) -> Iterator[Vi
             text = (
                 f"{who(gone)} found queue {put.invoke.key} empty at zxid {at}, though item "
                 f"{_item(put)} was there from {since}, when {who(put)} put it, to {until}, when "
-                f"{who(take)} "
-                "took it"
+                f"{who(take)} took it"
             )
             forces = (
                 edge(put, gone, "order", f"{since}, then {at}"),
                 edge(gone, take, "order", f"{at}, then {until}"),
                 edge(take, gone, "unseen", "must be gone first"),
             )
-            yield Violation(LOST, gone, (put, take), forces, text)
+            yield Violation(LOST, text, gone, (put, take), forces)
             return
 
 
@@ -274,25 +266,9 @@ def _called(group: Iterable[Call]) -> dict[int | None, int]:
     outcome that do not say their item."""
     called: dict[int | None, int] = {}
     for call in group:
-        if call.invoke.f == "take" and (call.is_ok or call.is_unsure):
+        if call.invoke.f == "take" and not call.is_failed:
             called.setdefault(_item(call), call.invoke.time)
     return called
-
-
-def _firsts(takes: Sequence[Call]) -> Callable[[int], list[Call]]:
-    """For a number, of the takes of higher ones the first that returned."""
-    order = sorted(takes, key=_number)
-    numbers = list(map(_number, order))
-    best: list[Call] = []
-    for call in reversed(order):
-        best.append(min(best[-1], call, key=lambda call: call.end) if best else call)
-    best.reverse()
-
-    def above(item: int) -> list[Call]:
-        place = bisect_right(numbers, item)
-        return best[place : place + 1]
-
-    return above
 
 
 def _passed(put: Call, gone: Call) -> Violation:
@@ -305,4 +281,4 @@ def _passed(put: Call, gone: Call) -> Violation:
         did = f"{who(gone)} took the higher item {_item(gone)}"
         kind, label = "order", f"{_item(put)}, then {_item(gone)}"
     text = f"{at}, but {did}, and nobody had asked to take {_item(put)} by then"
-    return Violation(LOST, gone, (put,), (edge(put, gone, kind, label),), text)
+    return Violation(LOST, text, gone, (put,), (edge(put, gone, kind, label),))

@@ -7,9 +7,11 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any
 
+from weaklink.checker.calls import grouped
 from weaklink.checker.run.served import ANYWHERE, Clients, not_served_again
+from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.harness.clock import SECOND, Nanos, duration, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import bands
 from weaklink.harness.history import History
 from weaklink.harness.unavailability import Outage, Stall, outages, stalls
@@ -54,29 +56,16 @@ class Availability:
             "without_ok": summed(around_faults),
         }
         if self._recovery is not None:
-            cause = not_served_again(history, self._clients, self._recovery)
-            if cause:
-                return Result(INVALID, cause, data, headline=_for_good(cause))
+            if silent := not_served_again(history, self._clients, self._recovery):
+                return result_of(history, [silent], data)
         if self._limit is not None and worst.length > self._limit:
-            cause = (
-                f"no operation was answered ok for {show(worst.length)} from {show(worst.start)} "
-                f"on; the limit is {show(self._limit)}"
+            length, limit = show(worst.length), f"the limit is {show(self._limit)}"
+            rule = Rule("outage", f"no request succeeded for {length}; {limit}")
+            words = (
+                f"no operation was answered ok for {length} from {show(worst.start)} on; {limit}"
             )
-            said = (
-                f"no request succeeded for {show(worst.length)}; the limit is {show(self._limit)}"
-            )
-            return Result(INVALID, cause, data, headline=said)
+            return result_of(history, [Violation(rule, words)], data)
         return Result(VALID, None, data)
-
-
-def _for_good(cause: str) -> str:
-    """The headline of what `not_served_again` says.
-
-    >>> _for_good("no write was answered ok after 3 s, though the last fault was over at 4 s")
-    'the system never recovered: no write was answered ok after 3 s'
-    """
-    what, _, why = cause.rpartition(", though ")
-    return f"the system {'stopped working' if 'no fault' in why else 'never recovered'}: {what}"
 
 
 def _recovery(stall: Stall, oks: Sequence[Nanos]) -> dict[str, Any]:
@@ -100,9 +89,7 @@ def _lengths(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
 def summed(stalls: Sequence[Stall]) -> dict[str, dict[str, Any]]:
     """For each kind of fault and target, "kill tail": how often it was, and of each f the median
     and the longest of the times without an ok around its start."""
-    groups: dict[str, list[Stall]] = {}
-    for stall in stalls:
-        groups.setdefault(f"{stall.fault.name} {stall.fault.target}".strip(), []).append(stall)
+    groups = grouped(stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip())
     return {name: _summed(groups[name]) for name in sorted(groups)}
 
 

@@ -8,7 +8,9 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker import wording
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.checker.calls import grouped
+from weaklink.checker.violation import Rule, Violation, result_of
+from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.contracts.protocol import Dump, NodeId, alike
 from weaklink.harness.history import History
 
@@ -46,20 +48,17 @@ class Convergence:
                 cause = f"nodes hold different states at the end: {shown}{where}"
                 one, other = (", ".join(nodes) for nodes in groups[:2])
                 said = f"the replicas disagree: {other} and {one} ended with different data"
-                return Result(INVALID, cause, data, headline=said)
+                return result_of(history, [Violation(Rule("diverged", said), cause)], data)
         late = [words for some in kinds for words in behind(some).values()]
         if late:
             return Result(UNKNOWN, f"{'; '.join(late)} at the end", data)
         is_all = bool(dumps) and set(self._nodes) == set(dumps)
         if len(dumps) < 2 and not is_all:
-            who = "no node" if not dumps else f"only {next(iter(dumps))}"
-            return Result(UNKNOWN, f"{who} said what it holds at the end", data)
-        silent = sorted({*_answering(history), *self._nodes} - set(history.dumps))
-        if silent:
-            return Result(
-                UNKNOWN, f"{', '.join(silent)} did not say what it holds at the end", data
-            )
-        return Result(VALID, None, data)
+            few = "no node" if not dumps else f"only {next(iter(dumps))}"
+            return Result(UNKNOWN, f"{few} said what it holds at the end", data)
+        silent = ", ".join(sorted({*_answering(history), *self._nodes} - set(history.dumps)))
+        lacks = f"{silent} did not say what it holds at the end" if silent else None
+        return result_of(history, [], data, lacks)
 
 
 def behind(dumps: Mapping[NodeId, Dump]) -> dict[NodeId, str]:
@@ -98,17 +97,13 @@ def _reach(dump: Dump) -> int:
 
 
 def _groups(dumps: Mapping[NodeId, Dump]) -> list[dict[NodeId, Dump]]:
-    by_group: dict[str, dict[NodeId, Dump]] = {}
-    for node, dump in dumps.items():
-        by_group.setdefault(dump.group, {})[node] = dump
-    return list(by_group.values())
+    groups = grouped(dumps, lambda node: dumps[node].group).values()
+    return [{node: dumps[node] for node in nodes} for nodes in groups]
 
 
 def by_digest(dumps: Mapping[NodeId, Dump]) -> list[list[NodeId]]:
     """The nodes in groups that hold the same, the largest group first."""
-    groups: dict[str, list[NodeId]] = {}
-    for node, dump in sorted(dumps.items()):
-        groups.setdefault(dump.digest, []).append(node)
+    groups = grouped(sorted(dumps), lambda node: dumps[node].digest)
     return sorted(groups.values(), key=lambda nodes: (-len(nodes), nodes))
 
 

@@ -6,28 +6,23 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Sequence
 
-from msgspec import UNSET
-
-from weaklink.checker.recipes.lock import union
 from weaklink.checker.run.served import READS
-from weaklink.harness.clock import Nanos
+from weaklink.checker.spans import Span, union
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Checker, Result
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.fault_interval import Minority, bands, minorities
 from weaklink.harness.history import History
-from weaklink.harness.op import OK
 from weaklink.harness.plan.model import Require
 
 
 def _late(history: History) -> list[str]:
     """Whether time was too short: most operations that were not ok had no answer in time."""
-    done = (call.completion for call in history.calls)
-    errors = [op.error for op in done if op is not None and op.type != OK]
+    errors = [call.last.error for call in history.calls if call.completion and not call.is_ok]
     late = sum(error == "timeout" for error in errors)
     return [f"{late} had no answer in time"] if late > len(errors) / 2 else []
 
 
-def _is_hopeless(time: tuple[Nanos, Nanos], without: Sequence[Minority]) -> bool:
+def _is_hopeless(time: Span, without: Sequence[Minority]) -> bool:
     """Whether no majority was up for most of a time: no correct system need serve then."""
     start, end = time
     return 2 * sum(max(0, min(end, m.end) - max(start, m.start)) for m in without) > end - start
@@ -66,15 +61,9 @@ class Required:
 
     def lacks(self, history: History) -> list[str]:
         """What is below the requirement, each in words."""
-        by_f: Counter[str] = Counter()
-        by_node: Counter[str] = Counter()
-        for call in history.calls:
-            done = call.completion
-            if done is None or done.type != OK:
-                continue
-            by_f[done.f] += 1
-            if done.f in READS and done.node is not UNSET:
-                by_node[done.node] += 1
+        oks = [call.last for call in history.calls if call.is_ok]
+        by_f = Counter(op.f for op in oks)
+        by_node = Counter(op.node for op in oks if op.f in READS)
         need = self._require
         lacks = [
             f"{by_f[f]} of {need.ok} ok operations {f!r}"

@@ -4,17 +4,16 @@ is there twice."""
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
-from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.calls import name_of
-from weaklink.checker.violation import anomaly, edge
+from weaklink.checker.calls import answered, calls_of, name_of
+from weaklink.checker.violation import Rule, Violation, edge, result_of
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
+from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.history import Call, History
 
 
@@ -81,53 +80,47 @@ class Lost:
             "unexpected": len(strange),
             "duplicated": len(twice),
         }
-        of = f"of {acknowledged:,} acknowledged elements"
-        counts = [(f"{len(lost):,} {of} are lost", lost)] if lost else []
-        counts += [
-            (f"{len(some):,} {of} are missing at {node}", some)
-            for node, some in sorted(missing.items())
-        ]
-        counts += [("elements that nobody had added", strange)] if strange else []
+        gone = {"lost": lost} if lost else {}
+        gone |= {f"missing at {node}": some for node, some in sorted(missing.items())}
+        causes, shown = [], list[Violation]()
+        for how, some in gone.items():
+            count = f"{len(some):,} of {acknowledged:,} acknowledged elements"
+            causes.append(f"{count} are {how}: {some}")
+            shown.append(_gone(count, how, *some.first))
+        if strange:
+            causes.append(f"elements that nobody had added: {strange}")
+            said = f"the set holds {strange}, which nobody had added successfully"
+            shown.append(Violation(Rule("unexpected element", said), causes[-1]))
         if twice and not self._duplicates:
             are = "element is" if len(twice) == 1 else "elements are"
-            counts.append((f"{len(twice):,} {are} there more than once", twice))
-        if counts:
-            cause = "; ".join(f"{what}: {which}" for what, which in counts)
-            said = counts[0][0].replace(" are lost", " lost").replace(" are missing", " missing")
-            if counts[0][1] is strange:
-                said = f"the set holds {strange}, which nobody had added successfully"
-            first = counts[0][1].first
-            drawn = _drawn(history, first[0], first[1:], counts[0][0], said) if first else ()
-            if twice and not drawn:
-                drawn = _drawn_twice(history, keys)
-            return Result(INVALID, cause, data, drawn, said)
-        if not acknowledged:
-            return Result(UNKNOWN, "nothing was added", data)
-        return Result(VALID, None, data)
+            said = f"{len(twice):,} {are} there more than once"
+            causes.append(f"{said}: {twice}")
+            shown.append(_twice(said, keys))
+        lacks = None if acknowledged else "nothing was added"
+        return result_of(
+            history, shown[:1] if gone else shown, data, lacks, cause="; ".join(causes)
+        )
 
 
-def _drawn(
-    history: History, added: Call, reads: Sequence[Call], what: str, headline: str
-) -> tuple[Anomaly, ...]:
-    """The picture of the first element that was acknowledged, and is in none of these last
-    reads."""
+def _gone(count: str, how: str, added: Call, *reads: Call) -> Violation:
+    """The first element that was acknowledged, and is in none of these last reads."""
     element = wording.value(added.invoke.value)
-    said = f"{what}: {element} was the first"
-    edges = [edge(added, read, "rt", f"{element} is missing") for read in reads]
-    drawn = anomaly(history, reads[0], [added, *reads[1:]], edges, said, lost=added)
-    return (replace(drawn, name=f"{element} is missing", headline=headline),)
+    rule = Rule(f"{element} is missing", f"{count} {how}")
+    edges = [edge(added, read, "rt", rule.name) for read in reads]
+    words = f"{count} are {how}: {element} was the first"
+    return Violation(rule, words, reads[0], [added, *reads[1:]], edges, lost=added)
 
 
-def _drawn_twice(history: History, keys: Sequence[Key]) -> tuple[Anomaly, ...]:
-    """The picture of the first read that had an element more than once."""
+def _twice(headline: str, keys: Sequence[Key]) -> Violation:
+    """The first read that had an element more than once."""
     reads = [(read, element, key) for key in keys for element, read in key.twice.items()]
     read, element, key = min(reads, key=lambda one: one[0].invoke.index)
     text = wording.value(element)
-    added = key.acknowledged.get(element)
-    edges = [edge(added, read, "seen", f"{text} is there twice")] if added else []
-    said = f"{text} was added once, and is there more than once"
-    drawn = anomaly(history, read, [added] if added else [], edges, said)
-    return (replace(drawn, name=f"{text} is there twice", headline=said),)
+    rule = Rule(f"{text} is there twice", headline)
+    added = [key.acknowledged[element]] if element in key.acknowledged else []
+    edges = [edge(add, read, "seen", rule.name) for add in added]
+    words = f"{text} was added once, and is there more than once"
+    return Violation(rule, words, read, added, edges)
 
 
 class _Elements:
@@ -158,9 +151,8 @@ class _Elements:
         return listed if since < 0 else f"{listed}, acknowledged from {show(since)} on"
 
 
-def _keys(calls: Iterable[Call]) -> list[Key]:
-    calls = list(calls)
-    adds = [call for call in calls if call.invoke.f == "add"]
+def _keys(calls: Sequence[Call]) -> list[Key]:
+    adds = calls_of(calls, "add")
     over = max((call.end for call in adds), default=0)
     keys: dict[Hashable, Key] = {}
     for call in adds:
@@ -170,10 +162,9 @@ def _keys(calls: Iterable[Call]) -> list[Key]:
             key.acknowledged[call.invoke.value] = call
         elif call.is_failed:
             key.refused.add(call.invoke.value)
-    for call in calls:
-        done = call.completion
-        name = name_of(call.invoke.key)
-        if call.invoke.f != "elements" or done is None or not call.is_ok or name not in keys:
+    for call in answered(calls, "elements"):
+        done, name = call.last, name_of(call.invoke.key)
+        if name not in keys:
             continue
         seen = set(done.value or ())
         if len(seen) < len(done.value or ()):

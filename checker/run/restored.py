@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.checker.spans import Span
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import VALID, Budget, Checker, Result, worst
 from weaklink.harness.fault_interval import events
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, Op
 
-Span = tuple[Nanos, Nanos]
 IN, OUT, MAYBE = "in", "out", "maybe"
 Restored = tuple[Span, Span]  # when the backup was taken, and when it was restored
 

@@ -14,6 +14,8 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.calls import grouped
+from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.harness.assertion import (
     ALWAYS_OR_UNREACHABLE,
     NEVER_REACHED,
@@ -27,15 +29,7 @@ from weaklink.harness.assertion import (
     unseen,
 )
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.checker import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Budget,
-    Checker,
-    Quote,
-    Result,
-)
+from weaklink.harness.contracts.checker import Budget, Checker, Quote, Result
 from weaklink.harness.fault_interval import bands, events, fault_words, role_of
 from weaklink.harness.history import History
 from weaklink.harness.op import ASSERTION, LOGGED, NO_TERM, Op
@@ -211,15 +205,15 @@ def _result(
 ) -> Result:
     """Invalid with the first of each kind of these quotes; else unknown where one of the `lines`
     says that something could not be read."""
-    kinds: dict[str, list[Quote]] = {}
-    for quote in sorted(quotes, key=lambda quote: quote.time):
-        kinds.setdefault(quote.kind, []).append(quote)
-    if not kinds:
-        unread = next((str(op.error) for op in lines if op.error is not UNSET), None)
-        return Result(UNKNOWN if unread else VALID, unread, data)
+    kinds = grouped(sorted(quotes, key=lambda quote: quote.time), lambda quote: quote.kind)
     alike = [*kinds.values()][:MOST]
     shown = tuple(_in_full(history, *quotes) for quotes in alike)
-    return Result(INVALID, shown[0].sentence, data, headline=alike[0][0].sentence, quotes=shown)
+    violations = [
+        Violation(Rule(first.kind, first.sentence), full.sentence)
+        for (first, *_), full in zip(alike, shown, strict=True)
+    ]
+    unread = next((str(op.error) for op in lines if op.error is not UNSET), None)
+    return replace(result_of(history, violations, data, unread), quotes=shown)
 
 
 def _in_full(history: History, quote: Quote, *later: Quote) -> Quote:

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import UNSET, Struct
 
+from weaklink.checker.calls import grouped
+from weaklink.checker.violation import Rule, Violation
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.fault_interval import bands, events
@@ -68,8 +70,8 @@ class Clients(Struct, frozen=True):
 ANYWHERE = Clients()
 
 
-def not_served_again(history: History, clients: Clients, patience: Nanos) -> str | None:
-    """What has stopped working for good, and since when, in one sentence; None for nothing.
+def not_served_again(history: History, clients: Clients, patience: Nanos) -> Violation | None:
+    """What has stopped working for good, and since when; None for nothing.
 
     Only what was tried often enough is judged, from `patience` (ns) after the last fault on.
     """
@@ -77,25 +79,28 @@ def not_served_again(history: History, clients: Clients, patience: Nanos) -> str
     if not all(fault.ended for fault in faults):
         return None
     over = max((fault.end for fault in faults), default=0)
-    why = f"the last fault was over at {show(over)}" if over else "there was no fault"
     if kinds := _silent(_by_f(history.calls), over, patience):
         since = max(kinds.values())
         is_all = not any(call.end > since for call in history.calls if is_served(call))
         what = "operation" if is_all else " or ".join(kinds)
-        return f"no {what} was answered ok after {show(since)}, though {why}"
+        return _for_good(f"no {what} was answered ok after {show(since)}", over)
     begin = min((fault.start for fault in faults), default=history.end + 1)
     for node, what, since in _silent_nodes(history, clients, (begin, over), patience):
-        return f"clients at {node} got {what} after {show(since)}, though {why}"
+        return _for_good(f"clients at {node} got {what} after {show(since)}", over)
     return None
+
+
+def _for_good(what: str, over: Nanos) -> Violation:
+    """`over` is when the last fault ended; 0 if there was none."""
+    name = "never recovered" if over else "stopped working"
+    why = f"the last fault was over at {show(over)}" if over else "there was no fault"
+    return Violation(Rule(name, f"the system {name}: {what}"), f"{what}, though {why}")
 
 
 def _by_f(calls: Iterable[Call]) -> dict[str, list[Call]]:
     """The calls for which a node was asked."""
-    by_f: dict[str, list[Call]] = {}
-    for call in calls:
-        if not (call.completion and call.completion.code == NOT_ASKED):
-            by_f.setdefault(call.invoke.f, []).append(call)
-    return by_f
+    asked = (call for call in calls if call.last.code != NOT_ASKED)
+    return grouped(asked, lambda call: call.invoke.f)
 
 
 def _silent(groups: Mapping[str, Sequence[Call]], over: Nanos, patience: Nanos) -> dict[str, Nanos]:
@@ -109,7 +114,7 @@ def _silent(groups: Mapping[str, Sequence[Call]], over: Nanos, patience: Nanos) 
             continue
         late = max(over, last) + patience
         asked = [c.invoke.node for c in calls if c.invoke.time >= late and c.completion]
-        nodes = {call.completion.node for call in served if call.completion} - {UNSET}
+        nodes = {call.last.node for call in served} - {UNSET}
         if len(asked) >= ENOUGH and (UNSET in asked or nodes <= {*asked}):  # else some may serve
             silent[name] = last
     return silent

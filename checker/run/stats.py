@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 from msgspec import UNSET
 
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.checker.calls import grouped, tally
+from weaklink.checker.violation import result_of
+from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import OK
 
@@ -20,36 +20,18 @@ class Stats:
 
     def check(self, history: History, budget: Budget) -> Result:
         """Counts by f and outcome, by answering node, by error code."""
-        by_f: dict[str, Counter[str]] = {}
-        by_node: Counter[str] = Counter()
-        by_error: Counter[str] = Counter()
-        for call in history.calls:
-            how = outcome(call)
-            by_f.setdefault(call.invoke.f, Counter())[how] += 1
-            done = call.completion
-            if done is not None and done.node is not UNSET and how == OK:
-                by_node[str(done.node)] += 1
-            if done is not None and done.error is not UNSET:
-                by_error[str(done.code)] += 1
-        total: Counter[str] = Counter()
-        for counts in by_f.values():
-            total.update(counts)
+        by_f = grouped(history.calls, lambda call: call.invoke.f)
+        done = [call.completion for call in history.calls if call.completion]
         data = {
-            "count": total.total(),
-            **_sorted(total),
-            "by_f": {f: _sorted(by_f[f]) for f in sorted(by_f)},
-            "by_node": _sorted(by_node),
-            "by_error": _sorted(by_error),
+            "count": len(history.calls),
+            **tally(map(_outcome, history.calls)),
+            "by_f": {f: tally(map(_outcome, by_f[f])) for f in sorted(by_f)},
+            "by_node": tally(str(op.node) for op in done if op.node is not UNSET and op.type == OK),
+            "by_error": tally(str(op.code) for op in done if op.error is not UNSET),
         }
-        if not total[OK]:
-            return Result(UNKNOWN, "no operation was answered ok", data)
-        return Result(VALID, None, data)
+        return result_of(history, [], data, None if OK in data else "no operation was answered ok")
 
 
-def outcome(call: Call) -> str:
+def _outcome(call: Call) -> str:
     """ok, fail, info, or open for what never completed."""
     return OPEN if call.completion is None else call.completion.type
-
-
-def _sorted(counts: Counter[str]) -> dict[str, int]:
-    return {name: counts[name] for name in sorted(counts)}

@@ -11,27 +11,20 @@ import numpy as np
 from msgspec.structs import replace
 
 from weaklink.checker import wording
+from weaklink.checker.calls import Unfit
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
 from weaklink.checker.transactions.level import KEYS, LEVELS, Level, implied, level as named
 from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, observed
-from weaklink.checker.transactions.parts import Parts, Unfit, key_by_key, parts, starting
+from weaklink.checker.transactions.parts import Parts, key_by_key, parts, starting
 from weaklink.checker.transactions.proof import Proof
-from weaklink.harness.contracts.checker import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Anomaly,
-    Budget,
-    Result,
-    worst,
-)
+from weaklink.checker.violation import DRAWN, Violation, result_of, with_others
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst
 from weaklink.harness.error import nearest
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
 
 STRICTEST = "strict serializable"  # the level that is asked for where none is named
-EXPLAINED = 5  # at most so many anomalies get a picture; the rest are counted
 TRIES = 200  # transactions that are left out to see whether the rest will do
 
 # Reads that show no one version of their key: with them, there would be cycles that say the same.
@@ -161,7 +154,7 @@ def _cycles(
     verdicts: Mapping[Level, Verdict],
     levels: Sequence[Level],
     budget: Budget,
-) -> list[Anomaly]:
+) -> list[Violation]:
     """A cycle for each of the weakest levels that are broken, among those that `levels` imply."""
     weaker = {weaker for level in levels for weaker in implied(level)}
     cycles = [
@@ -169,7 +162,7 @@ def _cycles(
         for level, verdict in verdicts.items()
         if level in weaker and verdict.proof and not _is_broken(implied(level)[1:], verdicts)
     ]
-    return list({(drawn.kind, drawn.edges): drawn for drawn in reversed(cycles)}.values())[::-1]
+    return list({(one.kind, *one.edges): one for one in reversed(cycles)}.values())[::-1]
 
 
 def _each_key(
@@ -178,7 +171,7 @@ def _each_key(
     without: Sequence[int],
     verdicts: Mapping[Level, Verdict],
     budget: Budget,
-) -> tuple[Verdict, list[Anomaly]]:
+) -> tuple[Verdict, list[Violation]]:
     """Whether each key by itself is linearizable, and a cycle where one is not."""
     strict = named(STRICTEST)
     if verdicts[strict].verdict == VALID:
@@ -196,21 +189,19 @@ def _invalid(
     history: History,
     asked: Parts,
     flaws: Sequence[Flaw],
-    cycles: Sequence[Anomaly],
+    cycles: Sequence[Violation],
     data: dict[str, Any],
 ) -> Result:
     """All anomalies counted by name, and some of them told: first a read of each kind that is wrong
     by itself, then the cycles."""
     firsts = list({flaw.name: flaw for flaw in reversed(flaws)}.values())
     others = [flaw for flaw in flaws if flaw not in firsts]
-    rest = others[: max(EXPLAINED - len(firsts) - len(cycles), 0)]
+    rest = others[: max(DRAWN - len(firsts) - len(cycles), 0)]
     reads = [Explanation(history, asked).flaw(flaw) for flaw in (*firsts, *rest)]
-    anomalies = (*reads[: len(firsts)], *cycles, *reads[len(firsts) :])
-    names = Counter([*(flaw.name for flaw in flaws), *(drawn.kind for drawn in cycles)])
-    cause = anomalies[0].sentence
-    if (more := names.total() - 1) > 0:
-        cause += f" (and {more:,} more anomal{'ies' if more > 1 else 'y'})"
-    return Result(INVALID, cause, data | {"names": dict(names)} | _hints(asked, flaws), anomalies)
+    told = (*reads[: len(firsts)], *cycles, *reads[len(firsts) :])
+    names = Counter([*(flaw.name for flaw in flaws), *(cycle.kind for cycle in cycles)])
+    result = result_of(history, told, data | {"names": dict(names)} | _hints(asked, flaws))
+    return with_others(result, names.total() - 1, "anomaly", "anomalies")
 
 
 def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:

@@ -1,4 +1,4 @@
-"""What is wrong, in one sentence and as the anomaly that is drawn of it.
+"""What is wrong, in one sentence and with the edges that are drawn.
 
 Anomalies have Adya's names (1999), by the steps of the cycle: those of Kingsbury and Alvaro, Elle,
 VLDB 2020.
@@ -14,56 +14,60 @@ import numpy as np
 from msgspec.structs import replace
 
 from weaklink.checker import wording
+from weaklink.checker.calls import name_of, when_over
 from weaklink.checker.transactions.level import REPEATABLE, SERIALIZABLE, Level
 from weaklink.checker.transactions.observed import BREAKS, Flaw
-from weaklink.checker.transactions.parts import Parts, plain
+from weaklink.checker.transactions.parts import Parts
 from weaklink.checker.transactions.proof import Proof, Step
-from weaklink.checker.violation import anomaly, edge
+from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.harness.clock import show
-from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
 
 MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
 MOST_SHOWN = 6  # elements of a list, the newest
 
 KINDS = {"time": "rt", "session": "process"}  # as pictures call them
-TITLES = {
-    "phantom": "a value from nowhere",
-    "duplicate-elements": "one append took effect twice",
-    "future-read": "a read from the future",
-    "partial-append": "an append without one before it in its transaction",
-    "incompatible-order": "two orders of one key",
-    "internal": "a transaction contradicts itself",
-    "unrepeatable": "two reads of one key differ",
-    "lost-update": "one of two writes did not see the other",
-    "G0": "dirty write",
-    "G1a": "aborted read",
-    "G1b": "intermediate read",
-    "G1c": "circular information flow",
-    "G-single": "read skew",
-    "G-nonadjacent": "snapshots that do not fit",
-    "G2-item": "write skew",
-}
-HEADLINES = {  # by name, or by what a cycle means where that says more
-    "phantom": "a transaction read a value that nobody wrote",
-    "duplicate-elements": "one append took effect twice",
-    "future-read": "a transaction read its own write before it made it",
-    "partial-append": "a transaction saw only part of another's appends",
-    "incompatible-order": "two transactions saw the appends to a key in different orders",
-    "internal": "a transaction did not see its own write",
-    "unrepeatable": "a transaction read one key twice and got different values",
-    "lost-update": "lost update: two transactions changed a key, and one did not see the other",
-    "G0": "the writes of transactions took effect in contradictory orders",
-    "G1a": "a transaction read what an aborted one had written",
-    "G1b": "a transaction read an intermediate value of another",
-    "G1c": "transactions read each other's writes in an impossible order",
-    "G-single": "a transaction missed a write that it should have seen",
-    "G-nonadjacent": "transactions saw snapshots that contradict each other",
-    "G2-item": "write skew: transactions each missed what another wrote",
-    "long fork": "long fork: two transactions saw two writes in opposite orders",
-    "stale read": "stale read: a transaction missed a write committed before it began",
-    "a process does not see what it did": "a client did not see its own earlier write",
-    "a lost write": "a committed write was lost",
+ORDERS = {"-realtime": " by real time", "-process": " by process order"}  # ends of names
+RULES = {  # by the name of the anomaly, or by what a cycle means where that says more
+    "phantom": Rule("a value from nowhere", "a transaction read a value that nobody wrote"),
+    "duplicate-elements": Rule("one append took effect twice", "one append took effect twice"),
+    "future-read": Rule(
+        "a read from the future", "a transaction read its own write before it made it"
+    ),
+    "partial-append": Rule(
+        "an append without one before it in its transaction",
+        "a transaction saw only part of another's appends",
+    ),
+    "incompatible-order": Rule(
+        "two orders of one key", "two transactions saw the appends to a key in different orders"
+    ),
+    "internal": Rule("a transaction contradicts itself", "a transaction did not see its own write"),
+    "unrepeatable": Rule(
+        "two reads of one key differ", "a transaction read one key twice and got different values"
+    ),
+    "lost-update": Rule(
+        "one of two writes did not see the other",
+        "lost update: two transactions changed a key, and one did not see the other",
+    ),
+    "G0": Rule("dirty write", "the writes of transactions took effect in contradictory orders"),
+    "G1a": Rule("aborted read", "a transaction read what an aborted one had written"),
+    "G1b": Rule("intermediate read", "a transaction read an intermediate value of another"),
+    "G1c": Rule(
+        "circular information flow", "transactions read each other's writes in an impossible order"
+    ),
+    "G-single": Rule("read skew", "a transaction missed a write that it should have seen"),
+    "G-nonadjacent": Rule(
+        "snapshots that do not fit", "transactions saw snapshots that contradict each other"
+    ),
+    "G2-item": Rule("write skew", "write skew: transactions each missed what another wrote"),
+    "long fork": Rule("long fork", "long fork: two transactions saw two writes in opposite orders"),
+    "stale read": Rule(
+        "stale read", "stale read: a transaction missed a write committed before it began"
+    ),
+    "a process does not see what it did": Rule(
+        "a process does not see what it did", "a client did not see its own earlier write"
+    ),
+    "a lost write": Rule("a lost write", "a committed write was lost"),
 }
 WRITTEN = {
     "phantom": "which nobody wrote",
@@ -80,19 +84,6 @@ FLAWS = WRITTEN | {
 }
 
 
-def title(name: str) -> str:
-    """An anomaly's name with what it means.
-
-    >>> title("G1a"), title("G1c-realtime")
-    ('G1a (aborted read)', 'G1c-realtime (circular information flow by real time)')
-    """
-    base, suffix = name, ""
-    for end, words in (("-realtime", " by real time"), ("-process", " by process order")):
-        if name.endswith(end):
-            base, suffix = name.removesuffix(end), words
-    return f"{name} ({TITLES[base]}{suffix})"
-
-
 class Explanation:
     """Puts one thing that is wrong into words; transactions are T1, T2 and so on as they are
     mentioned."""
@@ -101,7 +92,7 @@ class Explanation:
         self._history, self._parts = history, parts
         self._named: dict[int, str] = {}
 
-    def flaw(self, flaw: Flaw) -> Anomaly:
+    def flaw(self, flaw: Flaw) -> Violation:
         """A read that is wrong by itself."""
         parts, read, other = self._parts, flaw.read, flaw.other
         reader, key = int(parts.txn[read]), int(parts.key[read])
@@ -117,9 +108,9 @@ class Explanation:
         edges = []
         if writer != reader and flaw.name in WRITTEN:
             edges = [(Step(writer, reader, "wr"), f"{self._key(key)}: {element}")]
-        return self._drawn(flaw.name, Level(BREAKS[flaw.name]), text, edges, [reader])
+        return self._violation(flaw.name, Level(BREAKS[flaw.name]), text, edges, [reader])
 
-    def cycle(self, proof: Proof, level: Level) -> Anomaly:
+    def cycle(self, proof: Proof, level: Level) -> Violation:
         """Transactions each of which comes before the next, and the last before the first."""
         cycle = proof.plainest()
         first = min(range(len(cycle)), key=lambda i: self._parts.call[cycle[i][0].source])
@@ -134,16 +125,16 @@ class Explanation:
         called, meaning = self._cycle_name(steps)
         told = steps[:MOST_TOLD]
         suspects = [step.source for step in told if step.kind == "rw"] or [s.source for s in told]
-        drawn = self._drawn(called, level, "; ".join(clauses), edges, suspects, meaning)
+        violation = self._violation(called, level, "; ".join(clauses), edges, suspects, meaning)
         notes = [
             self._reason(step, because)
             for step, because in cycle[:MOST_TOLD]
             if because and step.kind == "rw"
         ]
-        return replace(drawn, notes=tuple(notes))
+        return replace(violation, notes=notes)
 
     def _cycle_name(self, steps: Sequence[Step]) -> tuple[str, str]:
-        """What a cycle is called; and what it means, where TITLES does not say it well."""
+        """What a cycle is called; and what it means, where its name does not say it well."""
         kinds = [step.kind for step in steps]
         suffix = "-realtime" if "time" in kinds else "-process" if "session" in kinds else ""
         reads = [step for step in steps if step.kind == "rw"]
@@ -181,7 +172,7 @@ class Explanation:
             who.append(f"{named} is process {op.process}{when}")
         return f" ({', '.join(who)})" if who else ""
 
-    def _drawn(
+    def _violation(
         self,
         called: str,
         level: Level,
@@ -189,28 +180,22 @@ class Explanation:
         steps: Sequence[tuple[Step, str]],
         suspects: Sequence[int],
         meaning: str = "",
-    ) -> Anomaly:
+    ) -> Violation:
         """The transactions that were mentioned, and why each comes before which. Of the `suspects`
         the last is marked: others may only have seen what happened."""
         edges = [
-            edge(
-                self._call(step.source),
-                self._call(step.target),
-                KINDS.get(step.kind, step.kind),
-                label,
-            )
-            for step, label in steps
+            edge(self._call(s.source), self._call(s.target), KINDS.get(s.kind, s.kind), label)
+            for s, label in steps
         ]
         broken = level if level.isolation != REPEATABLE else Level(SERIALIZABLE, level.order)
-        named = f"{called} ({meaning})" if meaning else title(called)
-        sentence = f"{named}, so not {broken.name}: {text}{self._who()}"
+        order = next((end for end in ORDERS if called.endswith(end)), "")
+        rule = RULES[meaning or called.removesuffix(order)]
+        title = meaning or rule.name + ORDERS.get(order, "")
+        words = f"{called} ({title}), so not {broken.name}: {text}{self._who()}"
         ids = {*self._named, *(txn for step, _ in steps for txn in (step.source, step.target))}
-        calls = sorted(map(self._call, ids), key=lambda call: (call.end, call.invoke.index))
-        marked = max(map(self._call, suspects), key=lambda call: (call.end, call.invoke.index))
-        others = [call for call in calls if call != marked]
-        drawn = anomaly(self._history, marked, others, edges, sentence)
-        plain = called.removesuffix("-realtime").removesuffix("-process")
-        return replace(drawn, kind=called, headline=HEADLINES[meaning or plain])
+        marked = max(map(self._call, suspects), key=when_over)
+        others = [call for call in sorted(map(self._call, ids), key=when_over) if call != marked]
+        return Violation(rule, words, marked, others, edges, kind=called)
 
     def _clause(self, step: Step) -> str:
         a, b, key = self._name(step.source), self._name(step.target), self._key(step.key)
@@ -249,8 +234,8 @@ class Explanation:
         """One appended before another, as a list shows."""
         read, then = self._shown(step)
         line = self._others(read)
-        wrote = {plain(element) for element in self._wrote(step.source, step.key)}
-        first = next(i for i, element in enumerate(line) if plain(element) in wrote)
+        wrote = {name_of(element) for element in self._wrote(step.source, step.key)}
+        first = next(i for i, element in enumerate(line) if name_of(element) in wrote)
         text = f"{self._name(step.source)} appended {_value(line[first])} to {self._key(step.key)} "
         text += f"before {self._name(step.target)}"
         reader = self._name(int(self._parts.txn[read]))
@@ -264,12 +249,12 @@ class Explanation:
         """The first read that shows two writers in this order, and where it has the second one; -1
         where no read has it."""
         parts, key = self._parts, step.key
-        a, b = (set(map(plain, self._wrote(txn, key))) for txn in (step.source, step.target))
+        a, b = (set(map(name_of, self._wrote(txn, key))) for txn in (step.source, step.target))
         reads = np.flatnonzero((parts.key == key) & ~parts.is_write)
         reads = reads[np.argsort(parts.ret[parts.txn[reads]], kind="stable")]
         with_first = -1
         for read in reads.tolist():
-            line = [plain(element) for element in self._others(read)]
+            line = [name_of(element) for element in self._others(read)]
             first = next((i for i, element in enumerate(line) if element in a), -1)
             if first >= 0:
                 with_first = read
@@ -304,11 +289,11 @@ class Explanation:
     def _read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
         """What a transaction read of a key from this writer: the value, and what that wrote."""
         first = self._parts.first[key] if self._parts.first else None
-        wrote = set(map(plain, self._wrote(writer, key) if writer >= 0 else [first]))
+        wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
         for read in self._parts.of(reader):
             if self._parts.key[read] == key and not self._parts.is_write[read]:
                 element = self._last(read)
-                if plain(element) in wrote:
+                if name_of(element) in wrote:
                     return _value(self._parts.told(read)), _value(element)
         raise AssertionError("no such read")
 
@@ -323,11 +308,11 @@ class Explanation:
         parts, value = self._parts, self._parts.told(read) or ()
         before = range(parts.of(int(parts.txn[read])).start, read)
         own = [
-            plain(parts.told(i))
+            name_of(parts.told(i))
             for i in before
             if parts.is_write[i] and parts.key[i] == parts.key[read]
         ]
-        return [element for element in value if plain(element) not in own] if own else value
+        return [element for element in value if name_of(element) not in own] if own else value
 
     def _wrote(self, txn: int, key: int) -> list[Any]:
         parts = self._parts

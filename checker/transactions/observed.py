@@ -16,8 +16,9 @@ import numpy as np
 from msgspec import Struct
 
 from weaklink.checker import wording
+from weaklink.checker.calls import Unfit
 from weaklink.checker.transactions.level import ATOMIC, COMMITTED, UNCOMMITTED, VIEW
-from weaklink.checker.transactions.parts import Column, Parts, Unfit
+from weaklink.checker.transactions.parts import Column, Parts
 from weaklink.checker.transactions.precedence import Versions
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.op import FAIL, OK, TYPES
@@ -226,7 +227,7 @@ class _Reader:
             why = f"{value}, which several transactions wrote"
         else:
             why = "null: the first value, or one that was written"
-        return Unfit(int(parts.done[parts.txn[read]]), f"this one read {why}")
+        return Unfit(f"this one read {why}", int(parts.done[parts.txn[read]]))
 
     def _has_written(self, version: int, own: int) -> bool:
         """Whether a transaction had written this version by its write at place `own`, or before."""

@@ -16,8 +16,8 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
+from weaklink.checker.calls import Unfit, name_of
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.model import freeze, tag
 from weaklink.harness.columns import ABSENT, MOST, NULL, HistoryColumns
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
@@ -33,15 +33,6 @@ SHAPE = '[["r", key, null], ["append", key, element], ...], or with w for append
 _LISTS = frozenset({list, tuple})
 _READ = _LISTS | {type(None)}  # of a list
 _PLAIN = frozenset({int, str, type(None)})
-
-
-class Unfit(Exception):
-    """The history has something that is no transaction; `at` is the place of the line in the
-    history's ops."""
-
-    def __init__(self, at: int, what: str) -> None:
-        super().__init__(what)
-        self.at = at
 
 
 class Parts(Struct, frozen=True):
@@ -146,10 +137,10 @@ def starting(asked: Parts, initial: Any) -> tuple[Parts, dict[int, int]]:
         initial.get(name, initial.get(str(name))) if isinstance(initial, Mapping) else initial
         for name in asked.names
     ]
-    tags = list(map(plain, first))
+    tags = list(map(name_of, first))
     txn, key = asked.txn.tolist(), asked.key.tolist()
     value = np.where(asked.value == 0, asked.values, asked.value)  # null is a value like any other
-    places = [i for i in range(len(key)) if plain(asked.told(i)) == tags[key[i]]]
+    places = [i for i in range(len(key)) if name_of(asked.told(i)) == tags[key[i]]]
     writers: dict[int, dict[int, int]] = {}  # by key: the first such write of each transaction
     for i in places:
         if asked.is_write[i] and TYPES[asked.outcome[txn[i]]] != FAIL:
@@ -244,13 +235,7 @@ def _of_ops(history: History, at: Column, told: Column) -> tuple[Any, ...]:
 
 def comparable(values: Sequence[Any]) -> Sequence[Hashable]:
     """Turn values into things that are equal only where the values are: true is not 1."""
-    return values if _PLAIN.issuperset(map(type, values)) else [plain(value) for value in values]
-
-
-def plain(value: Any) -> Hashable:
-    """Turn one value into such a thing."""
-    kind = type(value)
-    return value if kind is int or kind is str or value is None else tag(freeze(value))
+    return values if _PLAIN.issuperset(map(type, values)) else [name_of(value) for value in values]
 
 
 def numbered(values: Sequence[Hashable]) -> Column:
@@ -286,7 +271,7 @@ def _are_transactions(asked: Sequence[Any], told: Sequence[Any]) -> bool:
 def _wrong(history: History) -> Unfit:
     """The first line with which something is wrong, and what. Where nothing is by itself, keys hold
     lists, and a read before the first append gives none."""
-    return _first(history, "") or _first(history, APPEND) or Unfit(0, "no transaction")
+    return _first(history, "") or _first(history, APPEND) or Unfit("no transaction", 0)
 
 
 def _first(history: History, over: str) -> Unfit | None:
@@ -294,22 +279,22 @@ def _first(history: History, over: str) -> Unfit | None:
     for at in history.invoked:
         op, done = history.ops[at], history.partner[at]
         if op.f != TXN:
-            return Unfit(at, f"{op.f} is no transaction: the operation is called {TXN}")
+            return Unfit(f"{op.f} is no transaction: the operation is called {TXN}", at)
         if op.key is not UNSET:
             named = f"key {wording.value(op.key)}"
-            return Unfit(at, f"{named}: a transaction names its keys in its value")
+            return Unfit(f"{named}: a transaction names its keys in its value", at)
         lines = [(at, op.value)]
         if done >= 0 and history.ops[done].type == OK:
             lines.append((done, history.ops[done].value))
         for line, value in lines:
             if not isinstance(value, (list, tuple)):
-                return Unfit(line, f"a transaction is {SHAPE}, not {wording.value(value)}")
+                return Unfit(f"a transaction is {SHAPE}, not {wording.value(value)}", line)
             for part in value:
                 if why := _misshapen(part, over):
-                    return Unfit(line, why)
+                    return Unfit(why, line)
                 over = over or (part[0] if part[0] != READ else "")
         if len(lines) == 2 and (why := _no_answer(op.value, lines[1][1], over)):
-            return Unfit(done, why)
+            return Unfit(why, done)
     return None
 
 

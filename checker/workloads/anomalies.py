@@ -16,13 +16,12 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker import wording
-from weaklink.checker.calls import answered, by_end
+from weaklink.checker.calls import Unfit, answered, by_end, calls_of
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation, edge, who
+from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import (
     LISTED,
-    Finding,
-    Unfit,
+    OfKey,
     element,
     elements,
     in_order,
@@ -67,7 +66,7 @@ class _Keys(Struct):
     repeated: str | None = None
 
 
-def _long_fork(calls: Sequence[Call]) -> Finding:
+def _long_fork(calls: Sequence[Call]) -> OfKey:
     keys = _keys(calls)
     reads = [(group, read) for group, some in keys.groups.items() for read in some]
     data: dict[str, Any] = {
@@ -76,15 +75,13 @@ def _long_fork(calls: Sequence[Call]) -> Finding:
         "late-read-count": sum(read.seen == group for group, read in reads),
     }
     if keys.repeated or not reads:
-        return Finding(data, lacks=keys.repeated or "no read was answered")
+        return OfKey(data, lacks=keys.repeated or "no read was answered")
     forks = [fork for some in keys.groups.values() for fork in _forks(some)]
     if forks:
         data["forks"] = [[shown(read.call.last) for read in fork] for fork in forks[:LISTED]]
-        return Finding(data, _fork(*forks[0], keys.writers, len(forks)))
+        return OfKey(data, _fork(*forks[0], keys.writers, len(forks)))
     overlap = sum(map(len, keys.groups)) > len(frozenset().union(*keys.groups))
-    return Finding(
-        data, lacks="reads of groups that overlap were not compared" if overlap else None
-    )
+    return OfKey(data, lacks="reads of groups that overlap were not compared" if overlap else None)
 
 
 def _keys(calls: Sequence[Call]) -> _Keys:
@@ -98,7 +95,7 @@ def _keys(calls: Sequence[Call]) -> _Keys:
                 if keys.writers.setdefault(key, call) is not call:
                     keys.repeated = f"key {wording.value(key)} was written more than once"
         elif any(f != "r" for f, _, _ in parts):
-            raise Unfit(call.invoke, "a transaction reads a group of keys, or writes one key")
+            raise Unfit("a transaction reads a group of keys, or writes one key", call.invoke.index)
         elif call.is_ok:
             saw = {element(key): value for _, key, value in parts if value is not None}
             for key, value in saw.items():
@@ -114,19 +111,16 @@ def _parts(op: Op) -> Sequence[Sequence[Any]]:
     lists = (list, tuple)
     is_list = isinstance(parts, lists) and all(isinstance(p, lists) and len(p) == 3 for p in parts)
     if not is_list:
-        raise Unfit(op, f'expected [["r", key, value], ...], not {wording.value(parts)}')
+        raise Unfit(f'expected [["r", key, value], ...], not {wording.value(parts)}', op.index)
     return parts  # type: ignore[no-any-return]
 
 
 def _forks(reads: Sequence[_Read]) -> list[tuple[_Read, _Read]]:
     """Pairs of reads that cannot be ordered. If there is any, there is one among neighbours when
     they are sorted by how much they saw, since where each is in the next all are in line."""
-    ordered = sorted({read.seen: read for read in reversed(reads)}.values(), key=_size)
+    different = {read.seen: read for read in reversed(reads)}
+    ordered = sorted(different.values(), key=lambda read: len(read.seen))
     return [(one, other) for one, other in pairwise(ordered) if not one.seen <= other.seen]
-
-
-def _size(read: _Read) -> int:
-    return len(read.seen)
 
 
 def _fork(one: _Read, other: _Read, writers: Mapping[Hashable, Call], count: int) -> Violation:
@@ -142,9 +136,9 @@ def _fork(one: _Read, other: _Read, writers: Mapping[Hashable, Call], count: int
         else:
             edges.append(edge(lacks.call, sees.call, "rw", f"{name} is missing"))
     core = (one.call, *(writers[key] for key in (a, b) if key in writers))
-    more = f" ({count:,} forks)" if count > 1 else ""
-    said = "long fork: two clients saw two writes in opposite orders"
-    return Violation("long fork", other.call, core, tuple(edges), text + more, said)
+    more = in_all(count, "forks")
+    rule = Rule("long fork", "long fork: two clients saw two writes in opposite orders")
+    return Violation(rule, text + more, other.call, core, edges)
 
 
 # Reversed causality: a write is seen, and one is not that was over before it began.
@@ -170,14 +164,13 @@ class Comments(CausalReverse):
     name = "comments"
 
 
-def _reversed(calls: Sequence[Call]) -> Finding:
+def _reversed(calls: Sequence[Call]) -> OfKey:
     writes: dict[Hashable, Call] = {}
-    for call in calls:
-        if call.invoke.f == "write":
-            writes.setdefault(element(call.invoke.value), call)
+    for call in calls_of(calls, "write"):
+        writes.setdefault(element(call.invoke.value), call)
     called = {value: write.invoke.time for value, write in writes.items()}
     acked = dict.fromkeys(writes, FOREVER)
-    for write in sorted(answered(calls, "write"), key=lambda call: call.end, reverse=True):
+    for write in reversed(by_end(answered(calls, "write"))):
         acked[element(write.invoke.value)] = write.end
     order = sorted(writes, key=acked.__getitem__)
     times = [acked[value] for value in order]
@@ -200,19 +193,19 @@ def _reversed(calls: Sequence[Call]) -> Finding:
             errors.append(row | {"missing": in_order(missing), "expected-count": due})
             wrong = wrong or _unseen(read, writes[latest], missing[0], writes[missing[0]])
     data = {"errors": errors, "error-count": count}
-    return Finding(data, wrong, None if reads else "no read was answered")
+    return OfKey(data, wrong, None if reads else "no read was answered")
 
 
 def _unseen(read: Call, latest: Call, value: Hashable, write: Call) -> Violation:
     new, old = wording.value(latest.invoke.value), wording.value(value)
     text = f"{who(read)} read {new} without {old}, which had been written before {new} was begun"
     edges = (
-        edge(write, latest, "rt", ""),
+        edge(write, latest, "rt"),
         edge(latest, read, "wr", new),
         edge(read, write, "rw", f"{old} is missing"),
     )
     said = f"a read saw the write of {new}, but not the earlier write of {old}"
-    return Violation("earlier write missing", read, (write, latest), edges, text, said)
+    return Violation(Rule("earlier write missing", said), text, read, (write, latest), edges)
 
 
 # Sequential: what one process wrote in order is seen in that order.
@@ -234,11 +227,11 @@ class Sequential:
         return judge(history, budget, ("write", "add", "insert", "read"), _sequential)
 
 
-def _sequential(calls: Sequence[Call]) -> Finding:
+def _sequential(calls: Sequence[Call]) -> OfKey:
     reads = [(call, *_keyed(call.last)) for call in answered(calls, "read")]
     for call, _, parts in reads:
         if not isinstance(parts, (list, type(None))):
-            raise Unfit(call.last, f"a read returns [key, [part, ...]], not {parts!r}")
+            raise Unfit(f"a read returns [key, [part, ...]], not {parts!r}", call.last.index)
     rows = [(call, key, parts or []) for call, key, parts in reads]
     bad = [row for row in rows if _is_bad(row[2])]
     data: dict[str, Any] = {
@@ -249,8 +242,8 @@ def _sequential(calls: Sequence[Call]) -> Finding:
         "bad": [[key, parts] for _, key, parts in bad[:LISTED]],
     }
     if bad:
-        return Finding(data, _gap(*bad[0], calls))
-    return Finding(data, lacks=None if rows else "no read was answered")
+        return OfKey(data, _gap(*bad[0], calls))
+    return OfKey(data, lacks=None if rows else "no read was answered")
 
 
 def _keyed(op: Op) -> tuple[Any, Any]:
@@ -258,7 +251,7 @@ def _keyed(op: Op) -> tuple[Any, Any]:
     if op.key is not UNSET:
         return op.key, op.value
     if not isinstance(op.value, list) or len(op.value) != 2:
-        raise Unfit(op, f"expected [key, value], not {wording.value(op.value)}")
+        raise Unfit(f"expected [key, value], not {wording.value(op.value)}", op.index)
     return op.value[0], op.value[1]
 
 
@@ -274,16 +267,18 @@ def _gap(read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]) -> V
     later = wording.value(parts[there])
     text = f"{who(read)} found {later} of key {wording.value(key)}, and then not what had been "
     text += "inserted before it"
-    said = "a read saw a client's later insert, but not its earlier one"
+    rule = Rule(
+        "earlier part missing", "a read saw a client's later insert, but not its earlier one"
+    )
     writes = [c for c in calls if c.invoke.f != "read" and _is_of(c.invoke, key)]
     if len(writes) == len(parts):
         writes = [writes[-1 - missing], writes[-1 - there]]
     elif len(writes) != 1:
-        return Violation("earlier part missing", read, (), (), text, said)
+        return Violation(rule, text, read)
     old, new = writes[0], writes[-1]
-    edges = [edge(old, new, "process", "")] if old is not new else []
-    edges += [edge(new, read, "wr", later), edge(read, old, "rw", "an earlier part is missing")]
-    return Violation("earlier part missing", read, tuple(writes), tuple(edges), text, said)
+    edges = [edge(old, new, "process"), edge(new, read, "wr", later)]
+    edges += [edge(read, old, "rw", "an earlier part is missing")]
+    return Violation(rule, text, read, writes, edges)
 
 
 def _is_of(op: Op, key: Any) -> bool:
@@ -313,7 +308,7 @@ class Causal:
         return judge(history, budget, ("read-init", "read", "write"), judge_key)
 
 
-def _causal(calls: Sequence[Call], details: Mapping[int, Mapping[str, Any]]) -> Finding:
+def _causal(calls: Sequence[Call], details: Mapping[int, Mapping[str, Any]]) -> OfKey:
     value: Any = 0
     pending: list[Any] = []
     last: Call | None = None
@@ -340,15 +335,15 @@ def _causal(calls: Sequence[Call], details: Mapping[int, Mapping[str, Any]]) -> 
             pending.remove(value)
         last = call
     lacks = "no operation says what it is linked to" if last and not has_links else None
-    return Finding({}, lacks=lacks)
+    return OfKey({}, lacks=lacks)
 
 
-def _broken(call: Call, last: Call | None, name: str, error: str) -> Finding:
+def _broken(call: Call, last: Call | None, name: str, error: str) -> OfKey:
     before = () if last is None else (last,)
     edges = tuple(edge(one, call, "process", "the one before") for one in before)
     text = f"{who(call)}'s {call.invoke.f} {error}"
-    said = f"causal order is broken: a {call.invoke.f} {error}"
-    return Finding({"error": text}, Violation(name, call, before, edges, text, said))
+    rule = Rule(name, f"causal order is broken: a {call.invoke.f} {error}")
+    return OfKey({"error": text}, Violation(rule, text, call, before, edges))
 
 
 # Adya's G2: two transactions each read what the other inserts.
@@ -368,7 +363,7 @@ class WriteSkew:
         return judge(history, budget, ("insert",), _write_skew)
 
 
-def _write_skew(calls: Sequence[Call]) -> Finding:
+def _write_skew(calls: Sequence[Call]) -> OfKey:
     keys: dict[Hashable, list[Call]] = {}
     for call in calls:
         key, _ = _keyed(call.invoke)
@@ -382,11 +377,11 @@ def _write_skew(calls: Sequence[Call]) -> Finding:
         "illegal": {str(key): len(oks) for key, oks in illegal.items()},
     }
     if not illegal:
-        return Finding(data, lacks=None if count[1] else "no insert succeeded")
+        return OfKey(data, lacks=None if count[1] else "no insert succeeded")
     key, (one, other, *_) = next(iter(illegal.items()))
     text = f"{who(one)} and {who(other)} both inserted a row of key {wording.value(key)}, which "
     text += "each does only if there is none"
     edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
-    more = f" ({len(illegal):,} such keys)" if len(illegal) > 1 else ""
+    more = in_all(len(illegal), "such keys")
     said = "write skew: two transactions both inserted a row, where only one may"
-    return Finding(data, Violation("write skew", other, (one,), edges, text + more, said))
+    return OfKey(data, Violation(Rule("write skew", said), text + more, other, (one,), edges))

@@ -12,9 +12,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.checker import wording
-from weaklink.checker.calls import answered, by_end
-from weaklink.checker.violation import Violation, edge, who
-from weaklink.checker.workloads.judge import Finding, Unfit, judge, shown
+from weaklink.checker.calls import Unfit, answered, by_end, grouped
+from weaklink.checker.violation import Rule, Violation, edge, who
+from weaklink.checker.workloads.judge import OfKey, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -65,7 +65,7 @@ class Bank:
         """`data` counts reads and errors of each kind, with the first, the worst and the last."""
         return judge(history, budget, ("transfer", "read"), self._judge)
 
-    def _judge(self, calls: Sequence[Call]) -> Finding:
+    def _judge(self, calls: Sequence[Call]) -> OfKey:
         reads = by_end(answered(calls, "read"))
         balances = [_balances(read) for read in reads]
         first = next(filter(None, balances), {})
@@ -86,9 +86,9 @@ class Bank:
                 f"the total is {total:,}, as in the first read (bank:{total} says so)"
             ]
         if not errors:
-            return Finding(data, lacks=None if first else "no read of the accounts was answered")
+            return OfKey(data, lacks=None if first else "no read of the accounts was answered")
         data["first-error"] = _shown(errors[0])
-        return Finding(data, _wrong(errors, total, calls))
+        return OfKey(data, _wrong(errors, total, calls))
 
 
 def _balances(read: Call) -> dict[str, int | None]:
@@ -100,7 +100,7 @@ def _balances(read: Call) -> dict[str, int | None]:
         value = _by_account(value)
     if not isinstance(value, dict) or not {int, type(None)}.issuperset(map(type, value.values())):
         why = f"a read returns whole numbers by account, not {wording.value(read.result)}"
-        raise Unfit(read.last, why)
+        raise Unfit(why, read.last.index)
     return {str(account): balance for account, balance in value.items()}
 
 
@@ -137,11 +137,8 @@ def _error(
 
 
 def _by_type(errors: Sequence[Error]) -> dict[str, Any]:
-    groups: dict[str, list[Error]] = {}
-    for error in errors:
-        groups.setdefault(error.type, []).append(error)
     report: dict[str, Any] = {}
-    for name, group in groups.items():
+    for name, group in grouped(errors, lambda error: error.type).items():
         worst = max(group, key=lambda error: error.badness)
         picked = {"first": group[0], "worst": worst, "last": group[-1]}
         if name == TOTAL:
@@ -170,8 +167,8 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
         text += f" (and {more:,} more read{'s' if more > 1 else ''})"
     edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
     edges += [edge(read, half, "unseen", "the other before it") for half in halves]
-    said = f"a read of the accounts found {_said(error, total)}"
-    return Violation(NAMES[error.type], read, tuple(halves), tuple(edges), text, said)
+    rule = Rule(NAMES[error.type], f"a read of the accounts found {_said(error, total)}")
+    return Violation(rule, text, read, halves, edges)
 
 
 def _said(error: Error, total: int) -> str:

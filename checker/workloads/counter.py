@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 from typing import Any
 
 from weaklink.checker.calls import answered, by_end
-from weaklink.checker.violation import Violation, edge, who
-from weaklink.checker.workloads.judge import Finding, judge, number
+from weaklink.checker.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.judge import OfKey, amount, judge
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -30,53 +30,52 @@ class Counter:
         return judge(history, budget, ("add", "read"), _judge)
 
 
-def _judge(calls: Sequence[Call]) -> Finding:
+def _judge(calls: Sequence[Call]) -> OfKey:
     adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
     acked = answered(adds, "add")
-    more = _sum((number(add.invoke), add.invoke.time) for add in adds)
-    more_acked = _sum((number(add.invoke), add.end) for add in acked)
-    less = _sum((-number(add.invoke), add.invoke.time) for add in adds)
-    less_acked = _sum((-number(add.invoke), add.end) for add in acked)
+    more = _sum((amount(add.invoke), add.invoke.time) for add in adds)
+    more_acked = _sum((amount(add.invoke), add.end) for add in acked)
+    less = _sum((-amount(add.invoke), add.invoke.time) for add in adds)
+    less_acked = _sum((-amount(add.invoke), add.end) for add in acked)
     reads = by_end(answered(calls, "read"))
     rows = []
     for read in reads:
         called, returned = read.invoke.time, read.end + 1  # what begins right then may count
         lowest = more_acked(called) - less(returned)
         highest = more(returned) - less_acked(called)
-        rows.append([lowest, number(read.last), highest])
+        rows.append([lowest, amount(read.last), highest])
     errors = [
         i for i, (lowest, value, highest) in enumerate(rows) if not lowest <= value <= highest
     ]
     data: dict[str, Any] = {"reads": rows, "errors": [rows[i] for i in errors]}
     if not errors:
-        return Finding(data, lacks=None if reads else "no read was answered")
-    return Finding(data, _wrong(reads[errors[0]], rows[errors[0]], calls, len(errors)))
+        return OfKey(data, lacks=None if reads else "no read was answered")
+    return OfKey(data, _wrong(reads[errors[0]], rows[errors[0]], calls, len(errors)))
 
 
 def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
     """For a time, the sum of the positive ones among (amount, time) before it."""
-    rows = sorted((time, amount) for amount, time in amounts if amount > 0)
+    rows = sorted((time, n) for n, time in amounts if n > 0)
     times = [time for time, _ in rows]
-    sums = list(accumulate((amount for _, amount in rows), initial=0))
+    sums = list(accumulate((n for _, n in rows), initial=0))
     return lambda time: sums[bisect_left(times, time)]
 
 
 def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) -> Violation:
     lowest, value, highest = row
-    more = f" ({count} such reads)" if count > 1 else ""
+    more = in_all(count, "such reads")
     could = f"; anything from {lowest} to {highest} was possible" if lowest < highest else ""
     if value > highest:
         text = f"{who(read)} read {value}, though at most {highest} can have been added by then"
         said = f"the counter is too high: it read {value}, but at most {highest} had been added"
         adds = (call for call in calls if call.invoke.f == "add" and call.invoke.time <= read.end)
-        failed = [add for add in adds if add.is_failed and number(add.invoke) > 0]
-        if value <= highest + sum(number(add.invoke) for add in failed):
+        failed = [add for add in adds if add.is_failed and amount(add.invoke) > 0]
+        if value <= highest + sum(amount(add.invoke) for add in failed):
             text += f", not counting {len(failed):,} failed add{'s' * (len(failed) > 1)}"
-        return Violation("too high", read, (), (), text + more + could, said)
+        return Violation(Rule("too high", said), text + more + could, read)
     text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
     said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
-    before = by_end(answered(calls, "add"))
-    last = before[: bisect_right([add.end for add in before], read.invoke.time - 1)][-1:]
-    edges = [edge(add, read, "rt", "") for add in last]
+    last = by_end(add for add in answered(calls, "add") if add.end < read.invoke.time)[-1:]
+    edges = [edge(add, read, "rt") for add in last]
     edges += [edge(read, add, "unseen", f"{value} is below {lowest}") for add in last]
-    return Violation("too low", read, tuple(last), tuple(edges), text + more + could, said)
+    return Violation(Rule("too low", said), text + more + could, read, last, edges)

@@ -1,4 +1,4 @@
-"""What the checkers of workloads share: operations key by key, and a verdict made of findings."""
+"""What the checkers of workloads share: operations key by key, and one verdict on all keys."""
 
 from __future__ import annotations
 
@@ -7,33 +7,23 @@ from typing import Any
 
 import msgspec
 from msgspec import UNSET, Struct
-from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.calls import by_key
+from weaklink.checker.calls import Unfit, by_key
 from weaklink.checker.model import freeze
-from weaklink.checker.violation import Violation, anomaly
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst
+from weaklink.checker.violation import DRAWN, Violation, result_of
+from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import Op
 
-DRAWN = 5  # keys of which an anomaly is drawn
 LISTED = 32  # errors of a kind that are listed; all are counted
 
 _PLAIN = frozenset({int, str})
 _SPLIT = " (--split key takes values [key value] apart)"
 
 
-class Unfit(Exception):
-    """An operation means nothing to the workload; the message says why."""
-
-    def __init__(self, op: Op, why: str) -> None:
-        super().__init__(why)
-        self.op = op
-
-
-class Finding(Struct):
+class OfKey(Struct):
     """What came of the operations on one key: `data` as Jepsen reports it, what is `wrong` first,
     and what is missing for a verdict of valid (`lacks`)."""
 
@@ -46,7 +36,7 @@ def judge(
     history: History,
     budget: Budget,
     fs: Collection[str],
-    judge_key: Callable[[Sequence[Call]], Finding],
+    judge_key: Callable[[Sequence[Call]], OfKey],
 ) -> Result:
     """The verdict on a history of a workload with the operations `fs`.
 
@@ -56,53 +46,41 @@ def judge(
     calls = history.calls
     if not history.in_order:
         calls = sorted(calls, key=lambda call: call.invoke.time)
-    findings: dict[Any, Finding] = {}
+    keys: dict[Any, OfKey] = {}
     try:
         for call in calls:
             if call.invoke.f not in fs:
                 known = ", ".join(sorted(fs))
-                raise Unfit(call.invoke, f"this workload has no {call.invoke.f}, but {known}")
+                raise Unfit(f"this workload has no {call.invoke.f}, but {known}", call.invoke.index)
         for group in by_key(calls):
             if stopped := budget.expired():
-                return Result(UNKNOWN, f"{stopped}: {len(findings):,} keys judged")
+                return Result(UNKNOWN, f"{stopped}: {len(keys):,} keys judged")
             with gc_paused():
-                findings[element(group[0].invoke.key)] = judge_key(group)
+                keys[element(group[0].invoke.key)] = judge_key(group)
     except Unfit as error:
-        return Result(UNKNOWN, f"line {history.line(error.op.index)}: {error}")
-    return _result(history, findings)
+        return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
+    return _result(history, keys)
 
 
-def _result(history: History, findings: dict[Any, Finding]) -> Result:
-    verdicts = {
-        key: INVALID if finding.wrong else UNKNOWN if finding.lacks else VALID
-        for key, finding in findings.items()
-    }
-    verdict = worst(verdicts.values())
-    if not findings:
+def _result(history: History, keys: dict[Any, OfKey]) -> Result:
+    if not keys:
         return Result(UNKNOWN, "there is no operation of a client")
-    if list(findings) == [UNSET]:
-        data = findings[UNSET].data
+    wrong = {key: one.wrong for key, one in keys.items() if one.wrong}
+    if list(keys) == [UNSET]:
+        data = keys[UNSET].data
     else:
-        data = {
-            "results": {str(key): finding.data for key, finding in findings.items()},
-            "failures": [key for key, word in verdicts.items() if word == INVALID],
-        }
-    if verdict == VALID:
-        return Result(VALID, None, data)
-    key, first = next((k, finding) for k, finding in findings.items() if verdicts[k] == verdict)
-    cause = first.wrong.words if first.wrong else first.lacks
-    of = "" if key is UNSET else f"key {wording.value(key)}: "
-    wrong = [finding.wrong for finding in findings.values() if finding.wrong]
-    drawn = tuple(
-        replace(
-            anomaly(history, w.at, w.core, w.edges, w.words, w.lost),
-            name=w.name,
-            headline=w.headline,
-        )
-        for w in wrong[:DRAWN]
-    )
-    said = wrong[0].headline + wording.keys(key, len(wrong)) if wrong else ""
-    return Result(verdict, f"{of}{cause}", data, drawn, said)
+        results = {str(key): one.data for key, one in keys.items()}
+        data = {"results": results, "failures": list(wrong)}
+    if not wrong:
+        lacks = next((_of(key, one.lacks) for key, one in keys.items() if one.lacks), None)
+        return result_of(history, [], data, lacks)
+    key, first = next(iter(wrong.items()))
+    cause, headline = _of(key, first.words), first.rule.headline + wording.keys(key, len(wrong))
+    return result_of(history, [*wrong.values()][:DRAWN], data, cause=cause, headline=headline)
+
+
+def _of(key: Any, words: str) -> str:
+    return words if key is UNSET else f"key {wording.value(key)}: {words}"
 
 
 # Operations, and what they say.
@@ -118,11 +96,12 @@ def elements(call: Call) -> Sequence[Hashable]:
     value = call.result
     asked = call.invoke.value
     if isinstance(asked, list) and asked[1:] == [None] and _is_keyed(value, asked[0]):
-        raise Unfit(call.invoke, f"a {call.invoke.f} is asked with nothing{_SPLIT}")
+        raise Unfit(f"a {call.invoke.f} is asked with nothing{_SPLIT}", call.invoke.index)
     if value is None:
         return ()
     if not isinstance(value, (list, tuple, set, frozenset)):
-        raise Unfit(call.last, f"a {call.invoke.f} returns a list, not {wording.value(value)}")
+        why = f"a {call.invoke.f} returns a list, not {wording.value(value)}"
+        raise Unfit(why, call.last.index)
     return list(value) if _PLAIN.issuperset(map(type, value)) else [element(v) for v in value]
 
 
@@ -132,13 +111,13 @@ def _is_keyed(value: Any, key: Any) -> bool:
     return is_pair and not isinstance(value[1], (int, str))
 
 
-def number(op: Op) -> int:
+def amount(op: Op) -> int:
     """The whole number that an operation is about, null being 0. Raises Unfit for other values."""
     if op.value is None:
         return 0
     if type(op.value) is not int:
         hint = _SPLIT if isinstance(op.value, list) else ""
-        raise Unfit(op, f"expected a whole number, not {wording.value(op.value)}{hint}")
+        raise Unfit(f"expected a whole number, not {wording.value(op.value)}{hint}", op.index)
     return op.value
 
 

@@ -19,12 +19,11 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.calls import answered, by_end
-from weaklink.checker.violation import Violation, edge, who
-from weaklink.checker.workloads.judge import LISTED, Finding, Unfit, element, in_order, judge, shown
+from weaklink.checker.calls import Unfit, answered, by_end, grouped
+from weaklink.checker.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.judge import LISTED, OfKey, element, in_order, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
-from weaklink.harness.op import FAIL, INFO, OK
 
 FS = ("assign", "subscribe", "send", "poll", "txn", "crash", "debug-topic-partitions")
 ALLOWED = frozenset({"int-send-skip"})  # others may write between the messages of a transaction
@@ -87,13 +86,12 @@ class Txn(Struct, frozen=True):
     are None where they are not known."""
 
     call: Call
-    outcome: str
     sent: Pairs
     polled: Pairs
     rebalanced: Collection[str] = ()  # the keys that it was given, or lost, while it went on
 
 
-def _judge(calls: Sequence[Call], history: History) -> Finding:
+def _judge(calls: Sequence[Call], history: History) -> OfKey:
     logs = Logs([_txn(c, history) for c in calls if c.invoke.f in ("send", "poll", "txn")])
     errors = [
         *_aborted(logs),
@@ -113,21 +111,19 @@ def _judge(calls: Sequence[Call], history: History) -> Finding:
     if history.timed:
         data["worst-realtime-lag"] = _worst_lag(logs, calls)
     if bad:
-        return Finding(data, _wrong(bad))
+        return OfKey(data, _wrong(bad))
     lacks = None if logs.readers else "nothing was polled"
     if unseen:
         count = sum(map(len, unseen.values()))
         lacks = f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
     if nowhere := next((m for m in logs.readers if m not in logs.writer), None):
         lacks = f"{_message(*nowhere)} was polled, and the history has no send of it"
-    return Finding(data, lacks=lacks)
+    return OfKey(data, lacks=lacks)
 
 
 def _report(errors: Sequence[Error], bad: Sequence[Error], unseen: Unseen) -> dict[str, Any]:
     """Each kind of error, as Jepsen reports it."""
-    by_type: dict[str, list[Error]] = defaultdict(list)
-    for error in errors:
-        by_type[error.type].append(error)
+    by_type = grouped(errors, lambda error: error.type)
     data: dict[str, Any] = {
         "error-types": sorted([*by_type, *(["unseen"] if unseen else [])]),
         "bad-error-types": sorted({error.type for error in bad}),
@@ -145,22 +141,18 @@ def _report(errors: Sequence[Error], bad: Sequence[Error], unseen: Unseen) -> di
 
 def _wrong(errors: Sequence[Error]) -> Violation:
     first = errors[0]
-    more = f" ({len(errors):,} errors)" if len(errors) > 1 else ""
+    more = in_all(len(errors), "errors")
     *others, at = first.calls
     kinds = first.edges or (EDGES.get(first.type, "process"),)
     pairs = pairwise([*first.calls, first.calls[0]])
-    edges = tuple(
-        edge(one, other, kind, "")
-        for (one, other), kind in zip(pairs, kinds, strict=False)
-        if one is not other
-    )
+    edges = [edge(*pair, kind) for pair, kind in zip(pairs, kinds, strict=False)]
     said = next(words for name, words in HEADLINES.items() if name in first.type)
     text = f"{first.type}: {first.text}{more}"
-    return Violation(first.type, at, tuple(others), edges, text, said)
+    return Violation(Rule(first.type, said), text, at, others, edges)
 
 
 def _shown(error: Error) -> dict[str, Any]:
-    return error.detail | {"ops": [shown(call.completion or call.invoke) for call in error.calls]}
+    return error.detail | {"ops": [shown(call.last) for call in error.calls]}
 
 
 def _message(key: str, value: Hashable) -> str:
@@ -169,8 +161,8 @@ def _message(key: str, value: Hashable) -> str:
 
 def _causes(logs: Logs) -> list[Any]:
     """Why transactions have an unknown outcome."""
-    infos = (txn.call.completion for txn in logs.txns if txn.outcome == INFO)
-    errors = [done.error for done in infos if done is not None and done.error is not UNSET]
+    infos = (txn.call.last for txn in logs.txns if txn.call.is_unsure)
+    errors = [op.error for op in infos if op.error is not UNSET]
     return list({str(error): error for error in errors}.values())
 
 
@@ -178,8 +170,7 @@ def _causes(logs: Logs) -> list[Any]:
 
 
 def _txn(call: Call, history: History) -> Txn:
-    done = call.completion
-    op = call.invoke if done is None or done.value is None else done
+    op = call.invoke if call.result is None else call.last
     sent: Pairs = {}
     polled: Pairs = {}
     for part in op.value if isinstance(op.value, (list, tuple)) else [None]:
@@ -196,10 +187,10 @@ def _txn(call: Call, history: History) -> Txn:
                 pass
             case _:
                 why = f'expected ["send", key, value] or ["poll"], not {wording.value(part)}'
-                raise Unfit(op, why)
+                raise Unfit(why, op.index)
     log = history.details.get(op.index, {}).get("rebalance-log") or ()
     rebalanced = {str(key) for event in log for key in event.get("keys") or ()}
-    return Txn(call, INFO if done is None else done.type, sent, polled, rebalanced)
+    return Txn(call, sent, polled, rebalanced)
 
 
 def _pairs(pairs: Any, call: Call) -> Any:
@@ -208,8 +199,7 @@ def _pairs(pairs: Any, call: Call) -> Any:
         for pair in pairs
     ):
         return pairs
-    assert call.completion is not None
-    raise Unfit(call.completion, f"a poll returns [offset, value], not {wording.value(pairs)}")
+    raise Unfit(f"a poll returns [offset, value], not {wording.value(pairs)}", call.last.index)
 
 
 class Logs:
@@ -227,7 +217,7 @@ class Logs:
         self.readers: dict[Message, Txn] = {}  # the first that polled it and came out ok
         for txn in txns:
             self.writer |= {(key, v): txn for key, sent in txn.sent.items() for _, v in sent}
-            if txn.outcome == OK:
+            if txn.call.is_ok:
                 for key, pairs in txn.polled.items():
                     for _, value in pairs:
                         self.readers.setdefault((key, value), txn)
@@ -241,8 +231,8 @@ class Logs:
 
     def is_committed(self, txn: Txn) -> bool:
         """Whether a transaction must have taken effect."""
-        return txn.outcome == OK or (
-            txn.outcome == INFO
+        return txn.call.is_ok or (
+            txn.call.is_unsure
             and any((key, v) in self.readers for key, sent in txn.sent.items() for _, v in sent)
         )
 
@@ -271,7 +261,7 @@ class Logs:
 def _aborted(logs: Logs) -> Iterator[Error]:
     for (key, value), reader in logs.readers.items():
         writer = logs.writer.get((key, value))
-        if writer is not None and writer.outcome == FAIL:
+        if writer is not None and writer.call.is_failed:
             text = f"{who(reader.call)} polled {_message(key, value)}, whose send had failed"
             yield _error("G1a", key, (writer, reader), text, value=value)
 
@@ -392,7 +382,7 @@ def _between(logs: Logs, calls: Sequence[Call], history: History) -> Iterator[Er
         process = call.invoke.process
         txn = logs.by_call.get(id(call))
         if txn is None:
-            if call.completion is not None and call.completion.type != FAIL:
+            if call.completion is not None and not call.is_failed:
                 for last in (polls, sends):
                     last[process] = _kept(last[process], call, history)
             continue
@@ -401,9 +391,9 @@ def _between(logs: Logs, calls: Sequence[Call], history: History) -> Iterator[Er
             if before is not None and pairs:
                 values = before.polled[key][-1][1], pairs[0][1]
                 yield from _step(logs, "{}poll", key, values, (before, txn))
-            if txn.outcome == OK and pairs:
+            if txn.call.is_ok and pairs:
                 polls[process][key] = txn
-        for key, pairs in txn.sent.items() if txn.outcome != FAIL else ():
+        for key, pairs in txn.sent.items() if not txn.call.is_failed else ():
             before = sends[process].get(key)
             if before is not None and logs.step(key, before.sent[key][-1][1], pairs[0][1]) < 1:
                 values = before.sent[key][-1][1], pairs[0][1]
@@ -427,7 +417,7 @@ def _unseen(logs: Logs) -> Unseen:
     """Acknowledged messages that nobody polled, by key, each with its send."""
     unseen: Unseen = {}
     for (key, value), txn in logs.writer.items():
-        if txn.outcome == OK and (key, value) not in logs.readers:
+        if txn.call.is_ok and (key, value) not in logs.readers:
             unseen.setdefault(key, []).append((value, txn.call))
     return unseen
 
@@ -469,9 +459,9 @@ def _cycles(logs: Logs) -> Iterator[Error]:
     txns = [txn for txn in logs.txns if logs.is_committed(txn)]
     number = {id(txn): i for i, txn in enumerate(txns)}
     returned = sorted(
-        (i for i, t in enumerate(txns) if t.outcome == OK), key=lambda i: _end(txns[i])
+        (i for i, t in enumerate(txns) if t.call.is_ok), key=lambda i: txns[i].call.end
     )
-    times = [_end(txns[i]) for i in returned]
+    times = [txns[i].call.end for i in returned]
     count = len(txns)
     pairs = {(i, count + place) for place, i in enumerate(returned)}
     pairs |= {(count + place, count + place + 1) for place in range(len(returned) - 1)}
@@ -479,7 +469,7 @@ def _cycles(logs: Logs) -> Iterator[Error]:
         place = bisect_left(times, txn.call.invoke.time)
         if place:
             pairs.add((count + place - 1, i))
-        for key, polled in txn.polled.items() if txn.outcome == OK else ():
+        for key, polled in txn.polled.items() if txn.call.is_ok else ():
             writers = (logs.writer.get((key, value)) for _, value in polled)
             pairs |= {
                 (number[id(w)], i)
@@ -501,10 +491,6 @@ def _cycles(logs: Logs) -> Iterator[Error]:
         text = f"{names}: each polled from the one before or began after it, in a circle"
         error = _error(name, next(iter(circle[0].sent), ""), circle, text)
         yield replace(error, edges=kinds)
-
-
-def _end(txn: Txn) -> int:
-    return txn.call.end
 
 
 def _around(graph: nx.DiGraph[int], group: set[int]) -> list[int]:
@@ -530,10 +516,10 @@ def _around(graph: nx.DiGraph[int], group: set[int]) -> list[int]:
 
 def _worst_lag(logs: Logs, calls: Sequence[Call]) -> dict[str, Any]:
     tops: dict[str, list[tuple[int, int]]] = defaultdict(list)  # each new highest offset, its time
-    for txn in sorted((t for t in logs.txns if t.outcome != FAIL), key=_end):
+    for txn in sorted((t for t in logs.txns if not t.call.is_failed), key=lambda t: t.call.end):
         for key, offset in _highest(txn).items():
             if not tops[key] or offset > tops[key][-1][0]:
-                tops[key].append((offset, _end(txn)))
+                tops[key].append((offset, txn.call.end))
     worst: dict[str, Any] = {"time": 0, "lag": 0}
     reached: dict[Any, dict[str, int]] = defaultdict(dict)
     for call in by_end(calls):

@@ -8,11 +8,12 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.calls import answered
-from weaklink.checker.violation import Violation, anomaly, who
-from weaklink.checker.workloads.judge import Finding, judge, number
+from weaklink.checker.calls import answered, calls_of
+from weaklink.checker.spans import runs
+from weaklink.checker.violation import Rule, Violation, result_of, who
+from weaklink.checker.workloads.judge import OfKey, amount, judge
 from weaklink.checker.workloads.sets import EveryRead
-from weaklink.harness.contracts.checker import INVALID, VALID, Budget, Result
+from weaklink.harness.contracts.checker import VALID, Budget, Result
 from weaklink.harness.history import Call, History
 
 MALFORMED = "malformed"  # the code of an answer that lacks something
@@ -25,23 +26,16 @@ class Answers:
 
     def check(self, history: History, budget: Budget) -> Result:
         """Names the first such answer, and counts them."""
-        wrong = [
-            call
-            for call in history.calls
-            if (done := call.completion) is not None
-            and isinstance(done.error, (list, tuple))
-            and done.error[0] == MALFORMED
-        ]
+        listed = [call for call in history.calls if isinstance(call.last.error, (list, tuple))]
+        wrong = [call for call in listed if call.last.code == MALFORMED]
         if not wrong:
             return Result(VALID, data={MALFORMED: 0})
         first = wrong[0].last
-        drawn = anomaly(history, wrong[0], (), (), f"node {first.node} {first.error[1]}")
-        cause = f"line {history.line(first.index)}: node {first.node} {first.error[1]}"
+        rule = Rule("malformed answer", f"{first.node} sent a malformed answer")
+        violation = Violation(rule, f"node {first.node} {first.error[1]}", wrong[0])
         more = f" ({len(wrong) - 1:,} more such answers)" if len(wrong) > 1 else ""
-        drawn = replace(
-            drawn, name="malformed answer", headline=f"{first.node} sent a malformed answer"
-        )
-        return Result(INVALID, cause + more, {MALFORMED: len(wrong)}, (drawn,))
+        cause = f"line {history.line(first.index)}: {violation.words}{more}"
+        return result_of(history, [violation], {MALFORMED: len(wrong)}, cause=cause)
 
 
 class OkFraction:
@@ -54,14 +48,13 @@ class OkFraction:
 
     def check(self, history: History, budget: Budget) -> Result:
         """`data`: the share."""
-        share = len(answered(history.calls, *{call.invoke.f for call in history.calls}))
-        fraction = share / max(len(history.calls), 1)
+        fraction = sum(call.is_ok for call in history.calls) / max(len(history.calls), 1)
         data = {"ok-fraction": round(fraction, 5)}
         if fraction >= self._least:
             return Result(VALID, None, data)
         cause = f"{fraction:.3%} of all operations came out ok, and not {self._least:.3%}"
         said = f"only {fraction:.1%} of all operations succeeded"
-        return Result(INVALID, cause, data, headline=said)
+        return result_of(history, [Violation(Rule("too few ok", said), cause)], data)
 
 
 class Echo:
@@ -74,16 +67,16 @@ class Echo:
         return judge(history, budget, ("echo",), _echoes)
 
 
-def _echoes(calls: Sequence[Call]) -> Finding:
+def _echoes(calls: Sequence[Call]) -> OfKey:
     heard = answered(calls, "echo")
     wrong = [call for call in heard if call.result != call.invoke.value]
     data = {"errors": len(wrong)}
     if not wrong:
-        return Finding(data, lacks=None if heard else "nothing was echoed")
+        return OfKey(data, lacks=None if heard else "nothing was echoed")
     first = wrong[0]
     text = f"{who(first)} said {first.invoke.value!r} and heard {first.result!r}"
     said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
-    return Finding(data, Violation("wrong echo", first, (), (), text, said))
+    return OfKey(data, Violation(Rule("wrong echo", said), text, first))
 
 
 class Broadcast(EveryRead):
@@ -117,43 +110,25 @@ class LastSum:
         return judge(history, budget, ("add", "read"), _last_sums)
 
 
-def _last_sums(calls: Sequence[Call]) -> Finding:
-    adds = [call for call in calls if call.invoke.f == "add"]
-    known = sum(number(call.invoke) for call in adds if call.is_ok)
-    open_ = [number(call.invoke) for call in adds if call.is_unsure]
+def _last_sums(calls: Sequence[Call]) -> OfKey:
+    adds = calls_of(calls, "add")
+    known = sum(amount(call.invoke) for call in adds if call.is_ok)
+    open_ = [amount(call.invoke) for call in adds if call.is_unsure]
     lowest, sums = known, 1  # bit i: lowest + i may be the sum
-    for amount in open_:
-        sums |= sums << abs(amount)
-        lowest += min(amount, 0)
+    for more in open_:
+        sums |= sums << abs(more)
+        lowest += min(more, 0)
+    possible = {lowest + i for i in range(sums.bit_length()) if sums >> i & 1}
     last = [call for call in answered(calls, "read") if call.invoke.node is not UNSET]
-    wrong = [
-        call for call in last if (above := number(call.last) - lowest) < 0 or not sums >> above & 1
-    ]
+    wrong = [call for call in last if amount(call.last) not in possible]
     data = {
-        "acceptable": [[lowest + a, lowest + b] for a, b in _runs(sums)],
+        "acceptable": [list(run) for run in runs(possible)],
         "errors": [[call.last.node, call.result] for call in wrong],
     }
     if not wrong:
-        return Finding(data, lacks=None if last else "nobody read the counter at the end")
+        return OfKey(data, lacks=None if last else "nobody read the counter at the end")
     first = wrong[0]
     ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
     text = f"{first.last.node} answered {first.result} at the end, and the sum is {ranges}"
     said = f"the counter ended at {first.result}, but the additions come to {ranges}"
-    return Finding(data, Violation("wrong sum", first, (), (), text, said))
-
-
-def _runs(bits: int) -> list[tuple[int, int]]:
-    """The places of bits that are set, as ranges.
-
-    >>> _runs(0b1011)
-    [(0, 1), (3, 3)]
-    """
-    runs: list[tuple[int, int]] = []
-    for place in range(bits.bit_length()):
-        if not bits >> place & 1:
-            continue
-        if runs and runs[-1][1] == place - 1:
-            runs[-1] = (runs[-1][0], place)
-        else:
-            runs.append((place, place))
-    return runs
+    return OfKey(data, Violation(Rule("wrong sum", said), text, first))

@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from weaklink.checker.calls import greatest_before, number
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation, edge, who
-from weaklink.checker.workloads.judge import Finding, judge
+from weaklink.checker.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.judge import OfKey, judge
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
@@ -53,18 +53,18 @@ class Mutex:
         tokens that did not grow."""
         return judge(history, budget, ("acquire", "work", "release"), self._judge)
 
-    def _judge(self, calls: Sequence[Call]) -> Finding:
+    def _judge(self, calls: Sequence[Call]) -> OfKey:
         held = sorted(self._held(calls), key=lambda one: one.since)
         twice = list(_overlapping(held))
         old = _not_grown([one.acquire for one in held])
         data = {"acquired": len(held), "two-holders": len(twice), "old-tokens": len(old)}
         if twice:
-            return Finding(data, self._two(*twice[0], len(twice)))
+            return OfKey(data, self._two(*twice[0], len(twice)))
         if old:
-            return Finding(data, _stale(*old[0], len(old)))
+            return OfKey(data, _stale(*old[0], len(old)))
         runs_out = self._sessions or self._lease is not None
         stuck = None if runs_out or not held else _stuck(calls, held)
-        return Finding(data, lacks=stuck if held else "nobody got the lock")
+        return OfKey(data, lacks=stuck if held else "nobody got the lock")
 
     def _held(self, calls: Sequence[Call]) -> list[Held]:
         held: list[Held] = []
@@ -86,26 +86,24 @@ class Mutex:
 
     def _two(self, first: Held, second: Held, count: int) -> Violation:
         since = show(second.since - first.since)
-        text = (
-            f"{who(second.acquire)} got the lock, which {who(first.acquire)} had held for {since}"
-        )
-        text += f" and not released ({count:,} times)" if count > 1 else " and not released"
+        text = f"{who(second.acquire)} got the lock, which {who(first.acquire)} had held for "
+        text += f"{since} and not released" + in_all(count, "times")
         if self._lease is None and not self._sessions:
             text += ". If it runs out by itself, say after how long: `lease: 10s`"
         edges = (
             edge(first.acquire, second.acquire, "rt", "held the lock"),
             edge(second.acquire, first.acquire, "order", "held it, too"),
         )
-        said = "the lock was granted before its holder had released it"
-        return Violation("two holders", second.acquire, (first.acquire,), edges, text, said)
+        rule = Rule("two holders", "the lock was granted before its holder had released it")
+        return Violation(rule, text, second.acquire, (first.acquire,), edges)
 
 
 def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> str | None:
     """Who may have taken the lock along, where it was refused to everybody afterwards."""
     last = held[-1].since
-    done = [call.completion for call in calls if call.is_failed and call.invoke.time > last]
+    refused = [call for call in calls if call.is_failed and call.invoke.time > last]
     lost = [call for call in calls if call.is_unsure and call.invoke.f != "work"]
-    if not lost or sum(op is not None and op.code == "busy" for op in done) < STUCK:
+    if not lost or sum(call.last.code == "busy" for call in refused) < STUCK:
         return None
     why = f"{who(lost[-1])} had no answer to its {lost[-1].invoke.f}, and may hold it for ever"
     return f"nobody got the lock after {show(last)}: {why}. Let it run out by itself, if it can"
@@ -143,12 +141,8 @@ def _token(acquire: Call) -> int | None:
 
 
 def _stale(before: Call, call: Call, count: int) -> Violation:
-    text = (
-        f"{who(call)} got the lock with token {_token(call)}, after {who(before)} had got it with"
-    )
-    text += f" {_token(before)}"
-    if count > 1:
-        text += f" ({count:,} such tokens)"
-    edges = (edge(before, call, "rt", ""), edge(call, before, "order", "its token is no higher"))
+    text = f"{who(call)} got the lock with token {_token(call)}, after {who(before)} had got it "
+    text += f"with {_token(before)}" + in_all(count, "such tokens")
+    edges = (edge(before, call, "rt"), edge(call, before, "order", "its token is no higher"))
     said = f"the lock gave out the fencing token {_token(call)} after {_token(before)}"
-    return Violation("old token", call, (before,), edges, text, said)
+    return Violation(Rule("old token", said), text, call, (before,), edges)

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Any
 
 from weaklink.checker import wording
-from weaklink.checker.calls import answered, by_end
-from weaklink.checker.violation import Violation, edge, who
-from weaklink.checker.workloads.judge import Finding, element, elements, in_order, judge
+from weaklink.checker.calls import answered, by_end, calls_of
+from weaklink.checker.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.judge import OfKey, element, elements, in_order, judge
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
@@ -42,8 +42,8 @@ class TotalQueue:
         return judge(history, budget, FS, partial(_total, duplicates=self._duplicates))
 
 
-def _total(calls: Sequence[Call], *, duplicates: bool) -> Finding:
-    enqueues = [call for call in calls if call.invoke.f == "enqueue"]
+def _total(calls: Sequence[Call], *, duplicates: bool) -> OfKey:
+    enqueues = calls_of(calls, "enqueue")
     acked = answered(enqueues, "enqueue")
     tried = Counter(element(call.invoke.value) for call in enqueues)
     added = Counter(element(call.invoke.value) for call in acked)
@@ -64,19 +64,19 @@ def _total(calls: Sequence[Call], *, duplicates: bool) -> Finding:
     for value, take in taken:
         if value not in tried:
             text = f"{who(take)} took {wording.value(value)}, which nobody had tried to put in"
-            return Finding(data, Violation("unexpected value", take, (), (), text, _strange(value)))
+            return OfKey(data, Violation(_strange("unexpected value", value), text, take))
     if kinds["duplicated"] and not duplicates:
-        return Finding(data, _twice(kinds["duplicated"], taken))
+        return OfKey(data, _twice(kinds["duplicated"], taken))
     if not lost:
-        return Finding(data, lacks=None if acked else "nothing was put in")
+        return OfKey(data, lacks=None if acked else "nothing was put in")
     if lacks := _may_be_elsewhere(lost.total(), calls, max(call.end for call in acked)):
-        return Finding(data, lacks=lacks)
+        return OfKey(data, lacks=lacks)
     unsure = [call for call in calls if call.invoke.f == "dequeue" and call.is_unsure]
     named = [element(call.result) for call in unsure if call.result is not None]
     lost -= Counter(named)
     if lost.total() <= len(unsure) - len(named):
-        return Finding(data)
-    return Finding(data, _lost(lost, acked, calls))
+        return OfKey(data)
+    return OfKey(data, _lost(lost, acked, calls))
 
 
 def _taken(calls: Sequence[Call]) -> list[Taken]:
@@ -95,16 +95,15 @@ def _twice(duplicated: Counter[Hashable], taken: Sequence[Taken]) -> Violation:
     value = next(value for value, _ in taken if value in duplicated)
     takes = [take for other, take in taken if other == value]
     text = f"{who(takes[-1])} took {wording.value(value)}, which {who(takes[0])} had taken already"
-    if len(duplicated) > 1:
-        text += f" ({len(duplicated):,} such values)"
+    text += in_all(len(duplicated), "such values")
     first = [take for take in takes if take is not takes[-1]]  # one drain may have it twice
     values = wording.few([wording.value(value) for value in duplicated])
-    said = f"the queue delivered {values} more than once"
-    return Violation("taken twice", takes[-1], tuple(first), (), text, said)
+    rule = Rule("taken twice", f"the queue delivered {values} more than once")
+    return Violation(rule, text, takes[-1], first)
 
 
-def _strange(value: Hashable) -> str:
-    return f"the queue delivered {wording.value(value)}, which had not been put in"
+def _strange(name: str, value: Hashable) -> Rule:
+    return Rule(name, f"the queue delivered {wording.value(value)}, which had not been put in")
 
 
 def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None:
@@ -118,12 +117,10 @@ def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None
 
 
 def _found_nothing_more(call: Call) -> bool:
-    done = call.completion
-    if done is None or call.invoke.f == "enqueue":
-        return False
     if call.is_failed:
-        return call.invoke.f == "dequeue" and done.code in EMPTY
-    return not call.is_unsure and (call.invoke.f == "drain" or done.value is None)
+        return call.invoke.f == "dequeue" and call.last.code in EMPTY
+    is_empty = call.invoke.f == "dequeue" and call.result is None
+    return call.is_ok and (is_empty or call.invoke.f == "drain")
 
 
 def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]) -> Violation:
@@ -131,11 +128,10 @@ def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call])
     last = max(filter(_found_nothing_more, calls), key=lambda call: call.invoke.time)
     value = wording.value(put.invoke.value)
     text = f"{value}, which {who(put)} had put in, never came out"
-    if lost.total() > 1:
-        text += f" ({lost.total():,} such values)"
-    edges = (edge(put, last, "rt", ""), edge(last, put, "unseen", f"{value} is not there"))
+    text += in_all(lost.total(), "such values")
+    edges = (edge(put, last, "rt"), edge(last, put, "unseen", f"{value} is not there"))
     said = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
-    return Violation("lost value", last, (put,), edges, text, said, lost=put)
+    return Violation(Rule("lost value", said), text, last, (put,), edges, lost=put)
 
 
 class UnorderedQueue:
@@ -152,7 +148,7 @@ class UnorderedQueue:
         return judge(history, budget, FS, _unordered)
 
 
-def _unordered(calls: Sequence[Call]) -> Finding:
+def _unordered(calls: Sequence[Call]) -> OfKey:
     puts = [call for call in calls if call.invoke.f == "enqueue" and not call.is_failed]
     inside: Counter[Hashable] = Counter()
     taken = _taken(calls)
@@ -162,12 +158,12 @@ def _unordered(calls: Sequence[Call]) -> Finding:
             inside[element(puts[place].invoke.value)] += 1
             place += 1
         if not inside[value]:
-            return Finding({"error": f"can't dequeue {value}"}, _nowhere(value, take, calls, taken))
+            return OfKey({"error": f"can't dequeue {value}"}, _nowhere(value, take, calls, taken))
         inside[value] -= 1
     for put in puts[place:]:
         inside[element(put.invoke.value)] += 1
     data = {"final-queue": in_order(inside.elements())}
-    return Finding(data, lacks=None if taken else "nothing was taken out")
+    return OfKey(data, lacks=None if taken else "nothing was taken out")
 
 
 def _nowhere(
@@ -185,13 +181,13 @@ def _nowhere(
         )
         said = f"the queue delivered {wording.value(value)} more often than it was put in"
         others = (*(other for other in before if other is not take), *puts)
-        return Violation("taken twice", take, others, edges, text, said)
+        return Violation(Rule("taken twice", said), text, take, others, edges)
     if not puts:
         text += ", which nobody had put in"
-        return Violation("value from nowhere", take, (), (), text, _strange(value))
+        return Violation(_strange("value from nowhere", value), text, take)
     put = puts[0]
     is_late = put.invoke.time > take.end
     text += f", which {who(put)} {'put in only later' if is_late else 'had failed to put in'}"
     order = [edge(put, take, "taken", wording.value(value))]
-    order += [edge(take, put, "rt", "")] if is_late else []
-    return Violation("value from nowhere", take, tuple(puts), tuple(order), text, _strange(value))
+    order += [edge(take, put, "rt")] if is_late else []
+    return Violation(_strange("value from nowhere", value), text, take, puts, order)

@@ -12,9 +12,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.calls import answered, by_end
-from weaklink.checker.violation import Violation, edge, who
-from weaklink.checker.workloads.judge import Finding, element, elements, in_order, judge, shown
+from weaklink.checker.calls import answered, by_end, calls_of, when_called
+from weaklink.checker.spans import runs
+from weaklink.checker.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.judge import OfKey, element, elements, in_order, judge, shown
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.readers import edn
@@ -39,13 +40,13 @@ class LastRead:
         return judge(history, budget, FS, _last_read)
 
 
-def _last_read(calls: Sequence[Call]) -> Finding:
+def _last_read(calls: Sequence[Call]) -> OfKey:
     adds = {element(call.invoke.value) for call in calls if call.invoke.f == "add"}
     acked = {element(call.invoke.value): call for call in answered(calls, "add")}
     reads = answered(calls, "read")
     if not reads:
         counts = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
-        return Finding(counts, lacks="the set was never read")
+        return OfKey(counts, lacks="the set was never read")
     last = max(reads, key=lambda call: call.end)
     seen = set(elements(last))
     lost = [e for e, add in acked.items() if e not in seen and _is_over(add, last)]
@@ -59,14 +60,14 @@ def _last_read(calls: Sequence[Call]) -> Finding:
     data |= {f"{name}-count": len(some) for name, some in kinds.items()}
     data |= {name: intervals(some) for name, some in kinds.items()}
     if lost:
-        wrong = _absent("lost element", last, lost, acked[lost[0]])
-        said = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
-        return Finding(data, replace(wrong, headline=said, lost=acked[lost[0]]))
+        rule = Rule("lost element", f"{len(lost):,} of {len(acked):,} acknowledged elements lost")
+        add = acked[lost[0]]
+        return OfKey(data, replace(_absent(rule, last, lost, add, len(lost)), lost=add))
     if kinds["unexpected"]:
         text = f"{who(last)} read what nobody had tried to add: {_few(kinds['unexpected'])}"
         said = f"the set holds {_few(kinds['unexpected'])}, which nobody had added"
-        return Finding(data, Violation("unexpected element", last, (), (), text, said))
-    return Finding(data)
+        return OfKey(data, Violation(Rule("unexpected element", said), text, last))
+    return OfKey(data)
 
 
 def _is_over(call: Call, other: Call) -> bool:
@@ -85,13 +86,7 @@ def intervals(values: Collection[Any]) -> str:
     values = in_order(values)
     if not all(type(value) is int for value in values):
         return f"#{{{' '.join(map(edn.show, values))}}}"
-    runs: list[list[int]] = []
-    for value in values:
-        if runs and value == runs[-1][1] + 1:
-            runs[-1][1] = value
-        else:
-            runs.append([value, value])
-    texts = [f"{first}..{last}" if last > first else str(first) for first, last in runs]
+    texts = [f"{first}..{last}" if last > first else str(first) for first, last in runs(values)]
     return f"#{{{' '.join(texts)}}}"
 
 
@@ -131,7 +126,7 @@ class Element(Struct):
         """Stable, lost or never-read. Reads that were called before it was known tell nothing."""
         if self.present is None:
             return "lost" if self.is_missed else "never-read"
-        is_last = self.absent is None or _asked(self.absent) < _asked(self.present)
+        is_last = self.absent is None or when_called(self.absent) < when_called(self.present)
         return "stable" if is_last or not self.is_missed else "lost"
 
     @property
@@ -149,11 +144,7 @@ class Element(Struct):
         return max(0, last.invoke.time + 1 - self.known.end) // MS
 
 
-def _asked(call: Call) -> tuple[int, int]:
-    return call.invoke.time, call.invoke.index
-
-
-def _every_read(calls: Sequence[Call], *, linearizable: bool, timed: bool) -> Finding:
+def _every_read(calls: Sequence[Call], *, linearizable: bool, timed: bool) -> OfKey:
     attempted = _elements(calls)
     by_outcome: dict[str, list[Element]] = {"stable": [], "lost": [], "never-read": []}
     for one in attempted:
@@ -171,27 +162,19 @@ def _every_read(calls: Sequence[Call], *, linearizable: bool, timed: bool) -> Fi
     data["worst-stale"] = [_shown(one) for one in worst]
     if timed:
         data |= {f"{name}-latencies": _quantiles(by_outcome[name]) for name in ("stable", "lost")}
-    missed = lost or (worst if linearizable else [])
-    if missed:
-        wrong = _missed(missed, "lost" if lost else "stale", len(lost or stale))
-        if others := set(elements(wrong.at)) - {element(one.value) for one in attempted}:
-            words = f"{wrong.words}; it read {_few(others)}, which nobody had added"
-            wrong = replace(wrong, words=words)
-        what = "lost" if lost else "missing from a read after they had been added"
-        said = f"{len(lost or stale):,} of {len(attempted):,} elements {what}"
-        return Finding(data, replace(wrong, headline=said))
+    if lost or (stale and linearizable):
+        return OfKey(data, _missed(lost or worst, len(lost or stale), attempted))
     if repeated:
-        return Finding(data, _twice(calls, repeated))
-    return Finding(data, lacks=None if stable else "no read shows what was added")
+        return OfKey(data, _twice(calls, repeated))
+    return OfKey(data, lacks=None if stable else "no read shows what was added")
 
 
 def _elements(calls: Sequence[Call]) -> list[Element]:
     """All elements that somebody tried to add. Only what changes from read to read is looked at."""
     attempted: dict[Hashable, Element] = {}
-    for call in calls:
-        if call.invoke.f == "add":
-            value = call.invoke.value
-            attempted.setdefault(element(value), Element(value, None, None, None))
+    for call in calls_of(calls, "add"):
+        value = call.invoke.value
+        attempted.setdefault(element(value), Element(value, None, None, None))
     for add in by_end(answered(calls, "add")):
         added = attempted[element(add.invoke.value)]
         added.known = added.known or add
@@ -205,7 +188,7 @@ def _elements(calls: Sequence[Call]) -> list[Element]:
         seen |= fresh
     last: Call | None = None
     current: set[Hashable] = set()
-    for read in sorted(reads, key=_asked):
+    for read in sorted(reads, key=when_called):
         now = set(elements(read))
         _leave_off(attempted, current - now, now - current, last)
         last, current = read, now
@@ -257,25 +240,28 @@ def _shown(one: Element) -> dict[str, Any]:
     }
 
 
-def _missed(some: Sequence[Element], kind: str, count: int) -> Violation:
-    one = some[0]
+def _missed(some: Sequence[Element], count: int, attempted: Sequence[Element]) -> Violation:
+    """The first of `count` elements that are lost, or of as many that are stale."""
+    one, is_lost = some[0], some[0].outcome == "lost"
     assert one.known is not None and one.absent is not None
-    values = [each.value for each in some]
-    wrong = _absent(f"{kind} element", one.absent, values, one.known, count)
-    if kind == "lost" and one.present is not None and one.present is not one.known:
-        return Violation(wrong.name, wrong.at, (*wrong.core, one.present), wrong.edges, wrong.words)
-    return wrong
+    what = "lost" if is_lost else "missing from a read after they had been added"
+    name = "lost element" if is_lost else "stale element"
+    rule = Rule(name, f"{count:,} of {len(attempted):,} elements {what}")
+    wrong = _absent(rule, one.absent, [each.value for each in some], one.known, count)
+    if others := set(elements(one.absent)) - {element(each.value) for each in attempted}:
+        words = f"{wrong.words}; it read {_few(others)}, which nobody had added"
+        wrong = replace(wrong, words=words)
+    return replace(wrong, core=(one.known, one.present)) if is_lost and one.present else wrong
 
 
-def _absent(name: str, read: Call, values: Sequence[Any], known: Call, count: int = 0) -> Violation:
+def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call, count: int) -> Violation:
     """A read that lacks an element that was known before."""
-    value, count = wording.value(values[0]), count or len(values)
+    value = wording.value(values[0])
     saw = "had read it" if known.invoke.f == "read" else "had added it"
     text = f"{who(read)} did not read {value}, though {who(known)} {saw} before"
-    if count > 1:
-        text += f" ({count:,} {name}s: {_few(values, count)})"
-    edges = (edge(known, read, "rt", ""), edge(read, known, "unseen", f"{value} is missing"))
-    return Violation(name, read, (known,), edges, text)
+    text += in_all(count, f"{rule.name}s: {_few(values, count)}")
+    edges = (edge(known, read, "rt"), edge(read, known, "unseen", f"{value} is missing"))
+    return Violation(rule, text, read, (known,), edges)
 
 
 def _twice(calls: Sequence[Call], repeated: Sequence[tuple[Hashable, int]]) -> Violation:
@@ -283,8 +269,8 @@ def _twice(calls: Sequence[Call], repeated: Sequence[tuple[Hashable, int]]) -> V
     read = next(r for r in answered(calls, "read") if Counter(elements(r))[value] > 1)
     text = f"{who(read)} read {wording.value(value)} more than once"
     said = f"a read returned {_few([value for value, _ in repeated])} more than once"
-    more = f" ({len(repeated):,} such elements)" if len(repeated) > 1 else ""
-    return Violation("duplicate", read, (), (), text + more, said)
+    more = in_all(len(repeated), "such elements")
+    return Violation(Rule("duplicate", said), text + more, read)
 
 
 def _few(values: Collection[Any], count: int = 0) -> str:

@@ -1,8 +1,8 @@
 """Chains: the requests of one session in its order, and what must come before each of them.
 
 Whether an order of them is legal is for a model to say: `Registers`, or `Trees` of znodes. States
-are immutable and hashable, for a search. Values in them are tagged (checker.model.tag), so that 1
-is not True. A Stat is compared in what does not depend on zxids and clocks: version, cversion,
+are immutable and hashable, for a search. Values in them are names (checker.calls.name_of), so that
+1 is not True. A Stat is compared in what does not depend on zxids and clocks: version, cversion,
 numChildren and whose ephemeral it is.
 """
 
@@ -15,9 +15,9 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from weaklink.checker.calls import name_of
 from weaklink.checker.encode.encode import Unfit
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.model import freeze, tag
 from weaklink.checker.zookeeper.replay import ANY_VERSION, split
 from weaklink.checker.zookeeper.request import BY_TREE, READ, Request, what
 
@@ -66,9 +66,9 @@ def chains(requests: Sequence[Request], *, real_time: bool) -> Chains:
     for r in requests:
         act = _act(r)
         if act is not None:
-            by_name.setdefault(_name(r), []).append(Link(r, act, r.ret != FOREVER))
+            by_name.setdefault(_name(r), []).append(Link(r, act, not r.is_unsure))
     for links in by_name.values():
-        links.sort(key=lambda link: (_seq(link), _at(link)))
+        links.sort(key=lambda link: (link.request and link.request.seq) or 0)
     is_plain = all(r.f in REGISTER for r in requests)
     if not is_plain:
         _add_ends(by_name)
@@ -92,21 +92,13 @@ def _act(r: Request) -> Act | None:
 
 def session(r: Request) -> Hashable:
     """The name of a request's session; where none was told, its process."""
-    return r.session if r.session is not None else ("process", r.process)
+    return r.session if r.session is not None else ("process", r.invoke.process)
 
 
 def _name(r: Request) -> Name:
     """The name of the chain that a request belongs to."""
     numbered = r.session is not None and r.seq is not None
-    return session(r), None if numbered else r.process
-
-
-def _seq(link: Link) -> int:
-    return link.request.seq or 0 if link.request else 0
-
-
-def _at(link: Link) -> int:
-    return link.request.at if link.request else 0
+    return session(r), None if numbered else r.invoke.process
 
 
 class _Front:
@@ -466,11 +458,11 @@ def _is_owner(owner_told: Any, owner: Hashable) -> bool:
 
 def act_of(r: Request, owner: Hashable) -> Act | None:
     """The request as an act; None if it tells nothing, or has certainly not taken effect."""
-    if r.outcome == "fail":
+    if r.is_failed:
         return _refused(r, owner)
-    if r.outcome != "ok" and (r.f == "sync" or r.f in OBSERVERS):
+    if not r.is_ok and r.f in OBSERVERS:
         return None
-    unseen = r.outcome != "ok"
+    unseen = not r.is_ok
     return Act(r.f, _value(r), None if unseen else _answer(r), owner, None, unseen)
 
 
@@ -478,15 +470,15 @@ def _refused(r: Request, owner: Hashable) -> Act | None:
     if r.f == "cas":
         if r.code != "precondition-failed":
             return None
-        key = tag(freeze(r.key))
-        if r.observed is UNSET:
-            return Act("not", (key, tag(freeze(r.value[0]))), None, owner)
-        return Act("read", (key, None), tag(freeze(r.observed)), owner)
+        key = name_of(r.key)
+        if r.last.observed is UNSET:
+            return Act("not", (key, name_of(r.value[0])), None, owner)
+        return Act("read", (key, None), name_of(r.last.observed), owner)
     if r.code not in BY_TREE or r.f in ("read", "write", "sync", "close"):
         return None
     refusal: tuple[Any, ...] = (r.code,)
     if r.f == "multi":
-        refusal = (r.code, int(r.error[1].rpartition(" ")[2]))
+        refusal = (r.code, int(r.last.error[1].rpartition(" ")[2]))
     return Act(r.f, _value(r), None, owner, refusal)
 
 
@@ -494,10 +486,10 @@ def _value(r: Request) -> Any:
     """The argument, as the model takes it: a path without its watch, versions and flags filled
     in."""
     if r.f in ("read", "write", "cas"):
-        value = tag(freeze(r.value)) if r.f == "write" else None
+        value = name_of(r.value) if r.f == "write" else None
         if r.f == "cas":
-            value = (tag(freeze(r.value[0])), tag(freeze(r.value[1])))
-        return tag(freeze(r.key)) if r.key is not UNSET else None, value
+            value = (name_of(r.value[0]), name_of(r.value[1]))
+        return name_of(r.key), value
     if r.f == "multi":
         return tuple(_part(part) for part in r.value)
     if r.f in _WRITES:
@@ -508,7 +500,7 @@ def _value(r: Request) -> Any:
 def _part(part: Any) -> tuple[Any, ...]:
     f, path, *rest = part
     if f in ("create", "setData"):
-        rest[0] = tag(freeze(rest[0]))
+        rest[0] = name_of(rest[0])
     if len(rest) < (2 if f in ("create", "setData") else 1):
         rest.append("" if f == "create" else ANY_VERSION)
     if f == "create" and rest[1] is None:
@@ -518,9 +510,9 @@ def _part(part: Any) -> tuple[Any, ...]:
 
 def _answer(r: Request) -> Any:
     if r.f == "read":
-        return tag(freeze(r.result))
+        return name_of(r.result)
     if r.f == "getData":
-        return tag(freeze(r.result[0])), r.result[1]
+        return name_of(r.result[0]), r.result[1]
     if r.f == "getChildren":
         return tuple(r.result[0]), r.result[1]
     if r.f == "multi" and r.result is not None:

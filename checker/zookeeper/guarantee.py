@@ -8,15 +8,14 @@ known, and each rule is a sort or one replay of the log.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
-from collections import Counter
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.zookeeper.finding import Finding, Force, anomaly
-from weaklink.checker.zookeeper.levels import stated
+from weaklink.checker.calls import first_from, greatest_before, greatest_so_far, grouped, tally
+from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others, zxid
+from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import log_rules, witness
 from weaklink.checker.zookeeper.replay import Replay
@@ -26,23 +25,38 @@ from weaklink.checker.zookeeper.request import (
     WRITE,
     Asked,
     Request,
+    last_line,
     requests,
+    shown,
     who,
-    zxid,
 )
 from weaklink.checker.zookeeper.search import ordered
-from weaklink.checker.zookeeper.state import Comparison, Unsure
+from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison, Unsure
 from weaklink.checker.zookeeper.watch import Watches, watch_rules
 from weaklink.harness.clock import MS, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
-from weaklink.harness.fault_interval import FaultInterval, background, bands
+from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.fault_interval import FaultInterval, bands
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 
 RULES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
 OF_LOGS = ("Z7", "Z8", "Z9")
-WRONG_NUMBER = "sequence number wrong"  # of a sequential znode
-EXPLAINED = 5  # at most so many violations get a picture; the rest are counted
+
+REORDERED = Rule("write reordered", "two writes took effect in the wrong order", "Z1")
+STALE_SYNC = Rule("stale sync", "a sync missed a write that had been acknowledged", "Z1")
+IN_SESSION = Rule(
+    "write reordered in its session", "a session's writes took effect out of order", "Z2"
+)
+OWN_WRITE = Rule("missed its own write", "a client did not see its own write", "Z2")
+READ_BACK = Rule("read moved back", "a client read older data than it had already seen", "Z2")
+SYNC_BACK = Rule(
+    "sync moved back", "a sync confirmed older data than its client had already seen", "Z2"
+)
+FORESEEN = Rule(
+    "write seen before it was called", "a client saw a write before anybody had asked for it", "Z4"
+)
+STALE = Rule("stale after sync", "a client read stale data after a sync", "Z5")
+EARLY = Rule("session ended early", "a session expired before its timeout", "Z9")
 
 
 class ZooKeeperGuarantee:
@@ -65,40 +79,21 @@ class ZooKeeperGuarantee:
         if not any(r.position is not None for r in asked.requests):
             return stated(ordered(history, budget), history, None, budget)
         judged = _Judged(history, asked)
-        result = self._by_zxids(judged, history, budget)
-        if judged.log.why is not None and WRONG_NUMBER in result.data["names"]:
+        result = judged.result(budget)
+        if judged.log.why is not None and WRONG_NUMBER.name in result.data["names"]:
             # Of a service that shows no log: its numbers may count otherwise, if all of them do.
             other = _Judged(history, asked, by_creates=True)
-            again = self._by_zxids(other, history, budget)
-            if WRONG_NUMBER not in again.data["names"]:
+            again = other.result(budget)
+            if WRONG_NUMBER.name not in again.data["names"]:
                 judged, result = other, again
         return stated(result, history, judged.witness, budget)
-
-    def _by_zxids(self, judged: _Judged, history: History, budget: Budget) -> Result:
-        findings: list[Finding] = []
-        stopped = None
-        for rules in judged.parts():
-            findings += rules
-            stopped = budget.expired()
-            if stopped:
-                break
-        findings.sort(key=lambda f: (f.line, RULES.index(f.rule)))
-        data = judged.data(findings)
-        if findings:
-            anomalies = _explain(findings, history, judged.log)
-            return Result(INVALID, _cause(anomalies[0].sentence, len(findings)), data, anomalies)
-        if stopped:
-            return Result(
-                UNKNOWN, f"{stopped}: not all rules judged, those that were all hold", data
-            )
-        return Result(VALID, None, data)
 
 
 class _Judged:
     """One history, its log and its replay."""
 
     def __init__(self, history: History, asked: Asked, *, by_creates: bool = False) -> None:
-        self.asked = asked
+        self._history, self.asked = history, asked
         self.witness = witness(history, asked)
         self.log, self._placed = self.witness.log, self.witness.placed
         self.watches = Watches(history, asked.requests)
@@ -107,11 +102,27 @@ class _Judged:
         self.comparison = Comparison(self.log, self._placed, self._replay, unsure)
         self._jumps = [fault for fault in bands(history) if fault.kind == "clock"]
 
-    def parts(self) -> Iterator[Iterable[Finding]]:
+    def result(self, budget: Budget) -> Result:
+        """The verdict by the rules that the budget allows."""
+        violations: list[Violation] = []
+        lacks = None
+        for some in self._parts():
+            violations += some
+            if stopped := budget.expired():
+                lacks = f"{stopped}: not all rules judged, those that were all hold"
+                break
+        violations.sort(key=_when)
+        drawn = [shown(one, self.asked.requests) for one in _various(violations)]
+        result = result_of(self._history, drawn, self._data(violations), lacks)
+        if not violations:
+            return result
+        return with_others(result, len(violations) - 1, "violation", "violations")
+
+    def _parts(self) -> Iterator[Iterable[Violation]]:
         """All violations, a few rules at a time."""
         asked, placed = self.asked.requests, self._placed
         yield log_rules(self.log, placed)
-        yield placed.findings
+        yield placed.violations
         yield order_rules(asked, placed.writes, self.log.births | self.watches.births)
         yield self.comparison.run(asked)
         yield ended_early(self.log, asked, self.comparison.closed, self._jumps)
@@ -125,21 +136,21 @@ class _Judged:
             all_known=not self.asked.foreign,
         )
 
-    def data(self, findings: Sequence[Finding]) -> dict[str, Any]:
+    def _data(self, violations: Sequence[Violation]) -> dict[str, Any]:
         """What was judged, and what came out, by rule."""
         not_judged = self._not_judged()
         log = self.log
         return {
             "operations": len(self.asked.requests),
-            "ok": sum(r.outcome == "ok" for r in self.asked.requests),
+            "ok": sum(r.is_ok for r in self.asked.requests),
             "compared": self.comparison.compared,
             "log_entries": len(log.entries),
             "events": self.watches.count,
             "watches_fired": self.watches.expected,
             "judged": [rule for rule in RULES if rule not in not_judged],
             "not_judged": not_judged,
-            "violations": _counted(f.rule for f in findings),
-            "names": _counted(f.name for f in findings),
+            "violations": tally(one.rule.clause for one in violations),
+            "names": tally(one.rule.name for one in violations),
         }
 
     def _not_judged(self) -> dict[str, str]:
@@ -155,24 +166,18 @@ class _Judged:
         return reasons
 
 
-def _counted(names: Iterable[str]) -> dict[str, int]:
-    return dict(sorted(Counter(names).items()))
+def _when(violation: Violation) -> tuple[int, int]:
+    """Sorts violations by their lines, which without one is that of the answer, then by rule."""
+    line, at = violation.line, violation.at
+    if line < 0 and isinstance(at, Request):
+        line = last_line(at)
+    return line, RULES.index(violation.rule.clause)
 
 
-def _explain(findings: Sequence[Finding], history: History, log: Log) -> tuple[Anomaly, ...]:
-    """Anomalies of the first of each kind, then of others."""
-    first: dict[str, Finding] = {}
-    for finding in findings:
-        first.setdefault(finding.name, finding)
-    chosen = list(first.values())[:EXPLAINED]
-    chosen += [f for f in findings if f not in chosen][: EXPLAINED - len(chosen)]
-    faults = background(history)
-    return tuple(anomaly(finding, history, faults, log) for finding in chosen)
-
-
-def _cause(sentence: str, count: int) -> str:
-    more = count - 1
-    return sentence + (f" (and {more} more violation{'s' if more > 1 else ''})" if more else "")
+def _various(violations: Sequence[Violation]) -> list[Violation]:
+    """Those to be drawn: the first of each name, then others."""
+    firsts = [alike[0] for alike in grouped(violations, lambda one: one.rule.name).values()]
+    return [*firsts, *(one for one in violations[: 2 * DRAWN] if one not in firsts)][:DRAWN]
 
 
 Write = tuple[int, Request]  # a write's zxid, and the request
@@ -180,7 +185,7 @@ Write = tuple[int, Request]  # a write's zxid, and the request
 
 def order_rules(
     requests: Sequence[Request], placed: Sequence[Write], births: Mapping[str, int]
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     """What breaks Z1, Z2, Z4, Z5 or Z6. `placed` are the writes with their zxids (also those whose
     outcome the clients were not told, from the log), by zxid; `births` the zxids at which sessions
     were made, where that is known.
@@ -208,119 +213,87 @@ def sessions(requests: Sequence[Request]) -> dict[Any, list[Request]]:
     """The requests that say their zxid, in the order of each session. Where they have no number in
     a session, a process is its own; where some name their session, those that do not are left out:
     a process may have gone on with another."""
-    chains: dict[Any, list[Request]] = {}
     named = any(r.session is not None for r in requests)
-    for r in requests:
-        if r.position is None or (named and r.session is None):
-            continue
-        name = (r.session, r.process) if r.seq is None else r.session
-        chains.setdefault(name, []).append(r)
+    told = (r for r in requests if r.position is not None and (r.session is not None or not named))
+    chains = grouped(told, lambda r: (r.session, r.invoke.process) if r.seq is None else r.session)
     for chain in chains.values():
         chain.sort(key=lambda r: (r.seq or 0, r.at))
     return chains
 
 
-def _shared(placed: Sequence[Write]) -> Iterator[Finding]:
+def _shared(placed: Sequence[Write]) -> Iterator[Violation]:
     for (p, a), (q, b) in pairwise(placed):
         if p != q:
             continue
         a, b = sorted((a, b), key=lambda r: r.ret)
         words = f"{who(a)} and {who(b)} were both given {zxid(p)}, which only one write can have"
-        forces = (
-            Force(a, b, "ww", f"both at zxid {zxid(p)}"),
-            Force(b, a, "ww", f"both at zxid {zxid(p)}"),
-        )
-        yield Finding("Z1", "zxid used twice", words, b, _line(b, a), (a, b), forces)
+        edges = [edge(*pair, "ww", f"both at zxid {zxid(p)}") for pair in ((a, b), (b, a))]
+        yield Violation(TWICE, words, b, (a,), edges, last_line(b, a))
 
 
 def _real_time(
     requests: Sequence[Request], placed: Sequence[Write], floors: dict[int, Request]
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     """Z1; `floors` gets, for each sync, the latest of the writes acknowledged before its call."""
-    updates = [(r.call, r.at, p, r) for p, r in placed]
-    updates += [
-        (r.call, r.at, r.position, r)
-        for r in requests
-        if r.kind == SYNC and r.position is not None and r.outcome == "ok"
-    ]
-    updates.sort(key=lambda u: u[:2])
-    ended = sorted((u for u in updates if u[3].ret != FOREVER), key=lambda u: u[3].ret)
-    last_write: tuple[int, Request] | None = None
-    last_sync: tuple[int, Request] | None = None
-    i = 0
-    for call, at, p, r in updates:
-        while i < len(ended) and ended[i][3].ret < call:
-            _, _, q, old = ended[i]
-            i += 1
-            if old.kind == SYNC:
-                last_sync = (q, old) if last_sync is None or q > last_sync[0] else last_sync
-            else:
-                last_write = (q, old) if last_write is None or q > last_write[0] else last_write
-        if r.kind == SYNC and last_write is not None:
-            floors[at] = last_write[1]
-        for last in (last_write, last_sync):
-            if last is not None and (p < last[0] or (r.kind != SYNC and p == last[0])):
-                if p == last[0] and last[1].kind != SYNC:
-                    continue  # told already: one zxid for two writes
-                yield _out_of_order(last[0], last[1], p, r)
-                break
+    syncs = [r for r in requests if r.kind == SYNC and r.position is not None and r.is_ok]
+    zxids = {r.at: p for p, r in placed} | {r.at: r.position or 0 for r in syncs}
+    updates = sorted([*(r for _, r in placed), *syncs], key=lambda r: (r.call, r.at))
+    writes = (r for r in updates if r.kind != SYNC and not r.is_unsure)
+    last_write, last_sync = (greatest_before(rs, lambda r: zxids[r.at]) for rs in (writes, syncs))
+    for r in updates:
+        p, write, sync = zxids[r.at], last_write(r), last_sync(r)
+        if write and r.kind == SYNC:
+            floors[r.at] = write
+        if write and p < zxids[write.at]:  # the same zxid is `_shared`
+            yield _out_of_order(zxids[write.at], write, p, r)
+        elif sync and (p < zxids[sync.at] or (p == zxids[sync.at] and r.kind != SYNC)):
+            yield _out_of_order(zxids[sync.at], sync, p, r)
 
 
-def _out_of_order(p: int, first: Request, q: int, later: Request) -> Finding:
+def _out_of_order(p: int, first: Request, q: int, later: Request) -> Violation:
     ended = "was over" if first.kind == SYNC else "had been answered"
-    gap = f"{show(later.call - first.ret)} before" if later.call - first.ret > 0 else "before"
+    gap, how = f"{show(later.call - first.ret)} before", "not after" if p == q else "before"
     if later.kind == SYNC:
-        name = "stale sync"
         words = (
             f"{who(later)} confirmed only {zxid(q)}, though {who(first)} {ended} at zxid "
             f"{zxid(p)}, {gap} the sync was called"
         )
     else:
-        name = "write reordered"
         words = (
-            f"{who(later)} was put at zxid {zxid(q)}, {'not after' if p == q else 'before'} "
-            f"{who(first)} at zxid {zxid(p)}, which {ended} {gap} it was called"
+            f"{who(later)} was put at zxid {zxid(q)}, {how} {who(first)} at zxid {zxid(p)}, which "
+            f"{ended} {gap} it was called"
         )
-    forces = (
-        Force(first, later, "rt", "returned before it was called"),
-        Force(
-            later, first, "zxid", f"{zxid(q)} is {'not after' if p == q else 'before'} {zxid(p)}"
-        ),
+    edges = (
+        edge(first, later, "rt", "returned before it was called"),
+        edge(later, first, "zxid", f"{zxid(q)} is {how} {zxid(p)}"),
     )
-    return Finding("Z1", name, words, later, _line(later, first), (first, later), forces)
+    rule = STALE_SYNC if later.kind == SYNC else REORDERED
+    return Violation(rule, words, later, (first,), edges, last_line(later, first))
 
 
-def _foreseen(requests: Sequence[Request], placed: Sequence[Write]) -> Iterator[Finding]:
+def _foreseen(requests: Sequence[Request], placed: Sequence[Write]) -> Iterator[Violation]:
     """Z4: of all writes up to a reply's zxid, none was called after the reply."""
     zxids = [p for p, _ in placed]
-    latest: list[Request] = []
-    for _, r in placed:
-        latest.append(r if not latest or r.call > latest[-1].call else latest[-1])
+    latest = greatest_so_far((r for _, r in placed), lambda r: r.call)
     for r in requests:
-        if r.position is None or r.outcome == "info" or not zxids:
+        if r.position is None or r.kind == WRITE:  # two writes against real time: that is Z1
             continue
-        i = bisect_right(zxids, r.position) - 1
-        if i < 0:
+        i = bisect_right(zxids, r.position)
+        if not i or (write := latest[i - 1]).call <= r.ret:
             continue
-        write = latest[i]
-        if write.call <= r.ret or (r.kind == WRITE and r.position == zxids[i] and write is r):
-            continue
-        if r.kind == WRITE:
-            continue  # two writes against real time: that is Z1
         gap = show(write.call - r.ret)
         seen = f"{zxid(r.position)}, of which {who(write)} is part"
         words = f"{who(r)} was answered from {seen}, {gap} before that was asked"
         forces = (
-            Force(r, write, "rt", "returned before it was called"),
-            Force(write, r, "wr", f"is part of {zxid(r.position)}"),
+            edge(r, write, "rt", "returned before it was called"),
+            edge(write, r, "wr", f"is part of {zxid(r.position)}"),
         )
-        name = "write seen before it was called"
-        yield Finding("Z4", name, words, r, _line(r, write), (write, r), forces)
+        yield Violation(FORESEEN, words, r, (write,), forces, last_line(r, write))
 
 
 def _session(
     chain: Sequence[Request], floors: Mapping[int, Request], own: int
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     top: Request | None = None  # the request with the greatest zxid so far
     newest: Request | None = None  # the same without syncs
     synced: tuple[Request, Request] | None = None  # a sync, and the write that it must have seen
@@ -333,19 +306,20 @@ def _session(
                 f"zxid {zxid(own)}"
             )
             which = "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
-            name = f"{which} older than its session"
-            yield Finding("Z2", name, words, r, r.done, (r,))
+            did = "client read data" if r.kind == READ else f"{which} was answered"
+            said = f"a {did} from before its session began"
+            yield Violation(Rule(f"{which} older than its session", said, "Z2"), words, r)
         if synced is not None and r.kind != SYNC and p < (synced[1].position or 0):
             yield _stale(r, *synced)
             if newest is not None and _is_back(r, newest):  # that is no matter of real time alone
                 yield _back(r, newest)
-        elif top is not None and top.position is not None and _is_back(r, top):
+        elif top is not None and _is_back(r, top):
             yield _back(r, top)
         if top is None or p >= (top.position or 0):
             top = r
         if r.kind != SYNC and (newest is None or p >= (newest.position or 0)):
             newest = r
-        if r.kind == SYNC and r.outcome == "ok":
+        if r.kind == SYNC and r.is_ok:
             write = floors.get(r.at)
             if write is not None and (
                 synced is None or (write.position or 0) > (synced[1].position or 0)
@@ -358,7 +332,7 @@ def _is_back(r: Request, top: Request) -> bool:
     return p < q or (p == q and r.kind == WRITE and top.kind != SYNC)
 
 
-def _stale(r: Request, sync: Request, write: Request) -> Finding:
+def _stale(r: Request, sync: Request, write: Request) -> Violation:
     p, q = r.position or 0, write.position or 0
     gap = show(sync.call - write.ret)
     words = (
@@ -367,45 +341,32 @@ def _stale(r: Request, sync: Request, write: Request) -> Finding:
         "called"
     )
     forces = (
-        Force(write, sync, "rt", "returned before it was called"),
-        Force(sync, r, "session", "comes before it in the session"),
-        Force(r, write, "rw", f"saw only {zxid(p)}, which is before {zxid(q)}"),
+        edge(write, sync, "rt", "returned before it was called"),
+        edge(sync, r, "session", "comes before it in the session"),
+        edge(r, write, "rw", f"saw only {zxid(p)}, which is before {zxid(q)}"),
     )
-    return Finding("Z5", "stale after sync", words, r, _line(r, sync), (write, sync, r), forces)
+    return Violation(STALE, words, r, (write, sync), forces, last_line(r, sync))
 
 
-def _back(r: Request, top: Request) -> Finding:
-    p, q = r.position or 0, top.position or 0
-    moved = r.node is not None and top.node is not None and r.node != top.node
-    rule = "Z6" if moved else "Z2"
+def _back(r: Request, top: Request) -> Violation:
+    p, q = zxid(r.position), zxid(top.position)
+    had = "was at" if top.kind == WRITE else "had seen"
+    though = f"though {who(top)}, which comes before it in the same session, {had} {q}"
     if r.kind == WRITE:
-        name = "write reordered in its session"
-        words = (
-            f"{who(r)} was put at zxid {zxid(p)}, though {who(top)}, which comes before it in the "
-            f"same session, {'was at' if top.kind == WRITE else 'had seen'} {zxid(q)} already"
-        )
-        rule = "Z2"
+        rule, words = IN_SESSION, f"{who(r)} was put at zxid {p}, {though} already"
     else:
-        own = top.kind == WRITE
-        name = "missed its own write" if own and not moved else "read moved back"
-        if r.kind == SYNC:
-            name = "sync moved back"
-        if moved:
-            name += " after a move"
-        words = (
-            f"{who(r)} was answered from zxid {zxid(p)}, though {who(top)}, which comes before it "
-            f"in the same session, {'was at' if own else 'had seen'} {zxid(q)}"
-        )
-    forces = (
-        Force(top, r, "session", "comes before it in the session"),
-        Force(r, top, "rw", f"{zxid(p)} is before {zxid(q)}"),
+        rule = SYNC_BACK if r.kind == SYNC else READ_BACK
+        words = f"{who(r)} was answered from zxid {p}, {though}"
+        if r.node is not None and top.node is not None and r.node != top.node:
+            said = f"{rule.headline} after it moved to another server"
+            rule = Rule(f"{rule.name} after a move", said, "Z6")
+        elif r.kind == READ and top.kind == WRITE:
+            rule = OWN_WRITE
+    edges = (
+        edge(top, r, "session", "comes before it in the session"),
+        edge(r, top, "rw", f"{p} is before {q}"),
     )
-    return Finding(rule, name, words, r, _line(r, top), (top, r), forces)
-
-
-def _line(*requests: Request) -> int:
-    """The line at which the last of these was over."""
-    return max(max(r.done, r.at) for r in requests)
+    return Violation(rule, words, r, (top,), edges, last_line(r, top))
 
 
 def ended_early(
@@ -413,7 +374,7 @@ def ended_early(
     requests: Sequence[Request],
     closed: Mapping[str, int],
     jumps: Sequence[FaultInterval],
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     """The sessions that expired within their timeout of a write; `closed` says at which zxid each
     session ended. Of those that a clock jumped for meanwhile (`jumps`) nothing is said: a leader
     counts by its own.
@@ -430,24 +391,21 @@ def ended_early(
     expired = {name: at for name, at in closed.items() if at in log.expired}
     if not expired or not log.timeouts:
         return
-    last = _last_writes(requests, expired)
-    answered = sorted(
-        (r for r in requests if r.position is not None and r.ret < FOREVER),
-        key=lambda r: r.position or 0,
-    )
-    zxids = [r.position or 0 for r in answered]
-    earliest: list[Request] = []  # of each and those after it, the first that returned
-    for r in reversed(answered):
-        earliest.append(r if not earliest or r.ret < earliest[-1].ret else earliest[-1])
-    earliest.reverse()
-    for name, write in last.items():
-        timeout, place = log.timeouts.get(name), bisect_left(zxids, expired[name])
-        if timeout is None or place == len(answered):
+    told = (r for r in requests if r.position is not None)
+    first_reply = first_from(told, lambda r: r.position or 0)
+    for name, write in _last_writes(requests, expired).items():
+        timeout, seen = log.timeouts.get(name), first_reply(expired[name])
+        if timeout is None or seen is None or seen.ret >= write.call + timeout * MS:
             continue
-        seen = earliest[place]
-        has_jumped = any(jump.start < seen.ret and write.call < jump.end for jump in jumps)
-        if seen.ret < write.call + timeout * MS and not has_jumped:
-            yield _early(name, expired[name], timeout, write, seen)
+        if any(jump.start < seen.ret and write.call < jump.end for jump in jumps):
+            continue
+        words = (
+            f"session {name}, whose timeout is {show(timeout * MS)}, was expired at zxid "
+            f"{zxid(expired[name])}, by the time at which {who(seen)} was answered from zxid "
+            f"{zxid(seen.position)}, though {who(write)}, which was done, had been called only "
+            f"{show(seen.ret - write.call)} before"
+        )
+        yield Violation(EARLY, words, seen, (write,), notes=log.notes(expired[name]))
 
 
 def _last_writes(requests: Sequence[Request], expired: Mapping[str, int]) -> dict[str, Request]:
@@ -455,7 +413,7 @@ def _last_writes(requests: Sequence[Request], expired: Mapping[str, int]) -> dic
     log."""
     last: dict[str, Request] = {}
     for r in requests:
-        if r.kind != WRITE or r.session not in expired or r.position is None or r.ret == FOREVER:
+        if r.kind != WRITE or r.session not in expired or r.position is None:
             continue
         assert r.session is not None
         if r.position < expired[r.session] and (
@@ -463,14 +421,3 @@ def _last_writes(requests: Sequence[Request], expired: Mapping[str, int]) -> dic
         ):
             last[r.session] = r
     return last
-
-
-def _early(name: str, ended: int, timeout: int, write: Request, seen: Request) -> Finding:
-    words = (
-        f"session {name}, whose timeout is {show(timeout * MS)}, was expired at zxid "
-        f"{zxid(ended)}, by the time at which {who(seen)} was answered from zxid "
-        f"{zxid(seen.position or 0)}, though {who(write)}, which was done, had been called only "
-        f"{show(seen.ret - write.call)} before"
-    )
-    core = (write, seen) if seen is not write else (write,)
-    return Finding("Z9", "session ended early", words, seen, seen.done, core, zxids=(ended,))

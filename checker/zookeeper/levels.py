@@ -23,11 +23,12 @@ from weaklink.checker.encode.encode import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
+from weaklink.checker.violation import Rule, zxid
 from weaklink.checker.zookeeper.chain import REGISTER, Chains, Registers, chains
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import Witness
 from weaklink.checker.zookeeper.replay import CHILD, DELETED, Replay
-from weaklink.checker.zookeeper.request import READ, Request, requests, who, zxid
+from weaklink.checker.zookeeper.request import READ, Request, requests, who
 from weaklink.checker.zookeeper.search import MOST_REMEMBERED, sequential
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
@@ -43,7 +44,8 @@ RUNGS = (LINEARIZABLE, ZOOKEEPER, SEQUENTIAL, SESSION)
 OF_WATCHES = frozenset({"W1", "W2", "W3", "W4", "W5", "W6"})
 OF_ORDER = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})  # no order explains it
 OF_REAL_TIME = frozenset({"Z1", "Z4", "Z5"})
-TWICE = "zxid used twice"  # the one way to break Z1 that leaves no order
+# The one way to break Z1 that leaves no order.
+TWICE = Rule("zxid used twice", "two writes were given the same zxid", "Z1")
 MOST_SEARCHED = 3000  # configurations, where zxids have shown the guarantee to be broken
 
 HELD = {
@@ -64,13 +66,6 @@ OPEN = {
     SEQUENTIAL: "whether it is sequentially consistent is not known",
     SESSION: "whether each session's own guarantees hold is not known",
 }
-
-
-class Rung(Struct, frozen=True):
-    """One model's verdict, and why."""
-
-    verdict: str
-    cause: str | None = None
 
 
 def stated(own: Result, history: History, witness: Witness | None, budget: Budget) -> Result:
@@ -113,16 +108,15 @@ def statement(verdicts: dict[str, str]) -> str:
 
 def _judge(
     own: Result, history: History, witness: Witness | None, budget: Budget
-) -> dict[str, Rung]:
-    held = Rung(VALID)
-    rungs = {ZOOKEEPER: Rung(own.verdict, own.cause)}
+) -> dict[str, Result]:
+    held = Result(VALID)
+    rungs = {ZOOKEEPER: own}
     if own.verdict == VALID:
         rungs |= {LINEARIZABLE: _linearizable(history, witness, budget), SEQUENTIAL: held}
     else:
         rungs[LINEARIZABLE] = _above(own)
-        guarantees = session_guarantees(history, budget)
-        rungs[SESSION] = Rung(guarantees.verdict, guarantees.cause)
-        if guarantees.verdict == INVALID:  # then no order is worth looking for
+        rungs[SESSION] = session_guarantees(history, budget)
+        if rungs[SESSION].verdict == INVALID:  # then no order is worth looking for
             rungs[SEQUENTIAL] = rungs[SESSION]
         else:
             rungs[SEQUENTIAL] = _sequential(own, history, witness, budget)
@@ -131,30 +125,29 @@ def _judge(
     return {name: rungs[name] for name in RUNGS}
 
 
-def _above(own: Result) -> Rung:
+def _above(own: Result) -> Result:
     """Linearizability where the guarantee is not known to hold. What breaks the order of the
     guarantee breaks it too; of watches, logs and the end of sessions it says nothing."""
     broken = own.data.get("violations")
     if own.verdict == INVALID and (broken is None or OF_ORDER & set(broken)):
-        return Rung(INVALID, own.cause)
-    return Rung(UNKNOWN, own.cause)
+        return Result(INVALID, own.cause)
+    return Result(UNKNOWN, own.cause)
 
 
-def _linearizable(history: History, witness: Witness | None, budget: Budget) -> Rung:
+def _linearizable(history: History, witness: Witness | None, budget: Budget) -> Result:
     """Linearizability of a history that keeps the guarantee."""
     asked = witness.asked if witness is not None else requests(history)
     if asked.foreign:
-        return Rung(UNKNOWN, f"the requests of {', '.join(asked.foreign)} are not in the history")
+        return Result(UNKNOWN, f"the requests of {', '.join(asked.foreign)} are not in the history")
     if {r.f for r in asked.requests} <= REGISTER:
-        result = Linearizable(CasRegister()).check(_without_syncs(history), budget)
-        return Rung(result.verdict, result.cause)
+        return Linearizable(CasRegister()).check(_without_syncs(history), budget)
     if witness is None:
-        return Rung(UNKNOWN, "the answers name no zxid")
+        return Result(UNKNOWN, "the answers name no zxid")
     log = witness.log
     if log.why is not None or not log.is_whole:
-        return Rung(UNKNOWN, log.why or "the nodes' logs do not go back to the first entry")
+        return Result(UNKNOWN, log.why or "the nodes' logs do not go back to the first entry")
     stale = first_stale(witness)
-    return Rung(VALID) if stale is None else Rung(INVALID, stale.words)
+    return Result(VALID) if stale is None else Result(INVALID, stale)
 
 
 def _without_syncs(history: History) -> History:
@@ -166,30 +159,22 @@ def _without_syncs(history: History) -> History:
     return History([op for at, op in enumerate(history.ops) if at not in gone])
 
 
-def _sequential(own: Result, history: History, witness: Witness | None, budget: Budget) -> Rung:
+def _sequential(own: Result, history: History, witness: Witness | None, budget: Budget) -> Result:
     """Sequential consistency of a history that does not keep the guarantee."""
     broken = set(own.data.get("violations", ())) - OF_WATCHES
     if witness is not None and own.verdict == INVALID and broken <= OF_REAL_TIME:
-        if TWICE not in own.data.get("names", ()):
-            return Rung(VALID)  # the order of the zxids is one
-    result = sequential(history, budget, MOST_REMEMBERED if witness is None else MOST_SEARCHED)
-    return Rung(result.verdict, result.cause)
+        if TWICE.name not in own.data.get("names", ()):
+            return Result(VALID)  # the order of the zxids is one
+    return sequential(history, budget, MOST_REMEMBERED if witness is None else MOST_SEARCHED)
 
 
 REGISTER_READS = frozenset({"read", "cas"})
 NOWHERE = -1
 
 
-class Stale(Struct, frozen=True):
-    """A request that fits no place: `words` say why."""
-
-    request: Request
-    words: str
-
-
-def first_stale(witness: Witness) -> Stale | None:
-    """The first request that shows the history not to be linearizable; None if it is. Asks for a
-    log that is whole, and a history that keeps ZooKeeper's guarantee.
+def first_stale(witness: Witness) -> str | None:
+    """Why the history is not linearizable, by the first request that shows it; None if it is. Asks
+    for a log that is whole, and a history that keeps ZooKeeper's guarantee.
 
     The writes have one order, that of their zxids, which the answers name. A read's answer is right
     from the last change of its znode up to the next, and so has a stretch of zxids at which it may
@@ -205,7 +190,7 @@ def first_stale(witness: Witness) -> Stale | None:
         if r.kind == READ and r.position is None:
             continue
         events.append((r.call, 0, r.at, r))
-        if r.ret != FOREVER:
+        if not r.is_unsure:
             events.append((r.ret, 1, r.at, r))
     events.sort(key=lambda event: event[:3])
     reached = 0  # the highest place of all that has returned
@@ -216,12 +201,12 @@ def first_stale(witness: Witness) -> Stale | None:
             floors[at] = reached
             if own is not None and own <= reached and r.kind != READ:
                 words = f"what was told before {who(r)} was called is of {zxid(reached)} or later"
-                return Stale(r, f"{words}, and it is at zxid {zxid(own)}")
+                return f"{words}, and it is at zxid {zxid(own)}"
         elif r.kind == READ:
             place = stretches.earliest(r, floors[at])
             if place == NOWHERE:
-                words = f"{who(r)} was told what was right at zxid {zxid(r.position or 0)}"
-                return Stale(r, f"{words}, but {zxid(floors[at])} had been told of before")
+                words = f"{who(r)} was told what was right at zxid {zxid(r.position)}"
+                return f"{words}, but {zxid(floors[at])} had been told of before"
             reached = max(reached, place)
         elif own is not None:
             reached = max(reached, own)
@@ -246,7 +231,7 @@ class _Stretches:
     def earliest(self, r: Request, floor: int) -> int:
         """The first zxid from `floor` on at which the answer is right, or NOWHERE."""
         position = r.position or 0
-        if r.outcome != "ok" and r.observed is UNSET and r.f in REGISTER_READS:
+        if not r.is_ok and r.last.observed is UNSET and r.f in REGISTER_READS:
             return min(position, floor)  # it tells nothing
         changes = (self._data if r.f in REGISTER_READS else self._changes)[r.path or "/"]
         zxids = [change[0] for change in changes]
@@ -292,7 +277,6 @@ class Look(Struct, frozen=True, gc=False):
 
     wrote: bool
     version: Any
-    request: Request
 
 
 Edge = tuple[Any, Any]  # the older version, the newer; equal where none can be both
@@ -360,10 +344,10 @@ class _Observed:
                     if shown[1] is not None and shown not in writers:
                         self.phantom = self.phantom or link.request
                     version = INITIAL if shown[1] is None else shown[1]
-                    by_place.setdefault(shown[0], []).append(Look(False, version, link.request))
+                    by_place.setdefault(shown[0], []).append(Look(False, version))
                 for place, value in model.written(link.act):
                     if place is not None and place not in twice:
-                        by_place.setdefault(place, []).append(Look(True, value, link.request))
+                        by_place.setdefault(place, []).append(Look(True, value))
             for place, looks in by_place.items():
                 self.looks.setdefault(place, []).append(looks)
 

@@ -12,15 +12,18 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker import wording
+from weaklink.checker.spans import runs
+from weaklink.checker.violation import zxid
 from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, fits
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.error import HistoryError
 from weaklink.harness.history import History
-from weaklink.harness.op import INVOKE, Op
+from weaklink.harness.op import INVOKE, Op, code_of
 
 INDEX = 0xFFFFFFFF  # the part of a zxid that is the entry's place in the log
 UPDATES = PARTS | {"multi"}
 FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")
+NEEDED = ("index", *FIELDS[:6])
 
 
 class Entry(Struct, frozen=True, gc=False):
@@ -37,6 +40,20 @@ class Entry(Struct, frozen=True, gc=False):
     time: int | None
     error: Any
     expired: bool = False
+
+    @property
+    def words(self) -> str:
+        """What it says: "setData /a 5 -1, of session 3"."""
+        parts = self.value if isinstance(self.value, (list, tuple)) else [self.value]
+        if self.type == "multi":
+            what = ", ".join(" ".join(str(part) for part in one[:2]) for one in parts)
+        elif isinstance(self.value, Mapping):
+            what = " ".join(f"{name} {value}" for name, value in self.value.items())
+        else:
+            what = " ".join(str(part) for part in parts if part not in (None, ""))
+        whose = "" if self.session in (None, self.value) else f", of session {self.session}"
+        error = f", refused: {code_of(self.error)}" if self.error is not None else ""
+        return f"{self.type} {what}".strip() + whose + error
 
 
 class Disagreement(Struct, frozen=True):
@@ -62,7 +79,7 @@ class Log:
         self.why = why
         self.disagreements: list[Disagreement] = []
         self.by_index = {entry.index: entry for entry in entries}
-        self.by_request: dict[tuple[str, int], list[Entry]] = {}
+        self.by_request: dict[tuple[str | None, int | None], list[Entry]] = {}
         self.births: dict[str, int] = {}
         self.timeouts: dict[str, int] = {}
         self.expired: set[int] = set()
@@ -76,7 +93,7 @@ class Log:
                 self.births[name] = entry.position
                 if type(timeout) is int:
                     self.timeouts[name] = timeout
-        self.spans = _spans(entries)
+        self.spans = runs(self.by_index)
         self._starts = [first for first, _ in self.spans]
         self.backward = [
             (a, b) for a, b in pairwise(entries) if b.term < a.term or b.position <= a.position
@@ -87,11 +104,31 @@ class Log:
         log, by the zxid itself: Apache ZooKeeper's own counts from 1 again in each epoch."""
         return position & INDEX if self.entries else position
 
+    def last_gap(self, index: int) -> int:
+        """The last index up to this one that no node held; 0 where they held all."""
+        i = bisect_right(self._starts, index) - 1
+        return index if i < 0 or index > self.spans[i][1] else self._starts[i] - 1
+
     def covers(self, position: int) -> bool:
         """Whether some node held the entry with the index of this zxid."""
-        index = position & INDEX
-        i = bisect_right(self._starts, index) - 1
-        return i >= 0 and index <= self.spans[i][1]
+        return position & INDEX in self.by_index
+
+    def entry_of(self, session: str | None, seq: int | None) -> Entry | None:
+        """The entry of a request: of those with its number, the first that was carried out."""
+        entries = self.by_request.get((session, seq), ())
+        return next((e for e in entries if e.error is None), entries[0] if entries else None)
+
+    def notes(self, *zxids: int) -> list[str]:
+        """What the log has at these zxids, a line each: "log at zxid 1:35: setData /a 5"."""
+        return [f"log at zxid {zxid(z)}: {self._held(z)}" for z in zxids if self.entries]
+
+    def _held(self, position: int) -> str:
+        entry = self.by_index.get(position & INDEX)
+        if entry is None:
+            return "not held by any node"
+        if entry.position != position:
+            return f"not there; the log has {entry.words} at zxid {zxid(entry.position)}"
+        return entry.words
 
     def at(self, position: int) -> Entry | None:
         """The entry with this zxid."""
@@ -121,8 +158,7 @@ def merge(dumps: Mapping[NodeId, Dump]) -> Log:
     if not logs:
         return Log((), "no node said at the end what its log is")
     for node, lines in sorted(logs.items()):
-        if not all(isinstance(line, dict) and {"index", *FIELDS[:6]} <= set(line) for line in
-                   (lines[0], lines[-1])):  # fmt: skip
+        if not all(isinstance(lines[i], dict) and set(NEEDED) <= set(lines[i]) for i in (0, -1)):
             return Log((), f"the log of {node} is not of this service")
     try:
         return _merged(logs)
@@ -172,16 +208,6 @@ def _entry(line: Any) -> Entry:
     )  # fmt: skip
 
 
-def _spans(entries: Sequence[Entry]) -> list[tuple[int, int]]:
-    spans: list[tuple[int, int]] = []
-    for entry in entries:
-        if spans and entry.index == spans[-1][1] + 1:
-            spans[-1] = (spans[-1][0], entry.index)
-        else:
-            spans.append((entry.index, entry.index))
-    return spans
-
-
 def plain(value: Any) -> Any:
     """The value with lists for tuples, as JSON has it.
 
@@ -194,8 +220,6 @@ def plain(value: Any) -> Any:
         return {k: plain(v) for k, v in value.items()}
     return value
 
-
-NEEDED = ("index", *FIELDS[:6])
 
 SHAPES = {
     "create": '[path, data] or [path, data, flags], flags of "e" (ephemeral) and "s" (sequential)',
@@ -218,12 +242,10 @@ def ask_for_fields(history: History, source: Path) -> None:
     a search. A node's log has a line for each committed entry, with at least the fields of NEEDED.
     """
     for at, op in enumerate(history.ops):
-        if not isinstance(op.process, int):
+        if not op.is_client:
             continue
-        trouble = _request_error(op) if op.type == INVOKE else _answer_error(op)
-        if trouble:
-            line = history.line(at)
-            raise HistoryError(f"{source}:{line}: {trouble}")
+        if trouble := _request_error(op) if op.type == INVOKE else _answer_error(op):
+            raise HistoryError(f"{source}:{history.line(at)}: {trouble}")
     for node, dump in history.dumps.items():
         for number, entry in enumerate(dump.log, 1):
             trouble = _entry_error(entry)
@@ -243,10 +265,10 @@ def _request_error(op: Op) -> str | None:
 
 
 def _answer_error(op: Op) -> str | None:
-    zxid = op.position
-    if zxid is UNSET or zxid is None or (type(zxid) is int and zxid >= 0):
+    at = op.position
+    if at is UNSET or at is None or (type(at) is int and at >= 0):
         return None
-    return f"position is the zxid as a whole number, not {wording.value(zxid)}"
+    return f"position is the zxid as a whole number, not {wording.value(at)}"
 
 
 def _entry_error(entry: Any) -> str | None:

@@ -14,23 +14,26 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 
 from weaklink.checker import wording
-from weaklink.checker.zookeeper.finding import Finding, Force, in_words
+from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import FIELDS, Entry, Log, merge, plain
-from weaklink.checker.zookeeper.request import (
-    AT_ITS_PLACE,
-    WRITE,
-    Asked,
-    Request,
-    code_of,
-    who,
-    zxid,
-)
+from weaklink.checker.zookeeper.request import AT_ITS_PLACE, WRITE, Asked, Request, last_line, who
 from weaklink.harness.history import History
-from weaklink.harness.op import FAIL, INFO, OK
+from weaklink.harness.op import code_of
 
 TYPES = {"write": ("create", "setData"), "cas": ("create", "setData"), "close": ("closeSession",)}
 CERTAIN = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})
 NEVER_DONE = AT_ITS_PLACE | {"unavailable", "no-children-for-ephemerals"}
+
+LOST = Rule("acknowledged write lost", "an acknowledged write was lost", "Z8")
+PASSED_OVER = Rule(
+    "lost write passed over", "a session's write was lost, and its later writes went through", "Z2"
+)
+DONE = Rule("refused write done", "a write took effect, though it was refused", "Z3")
+DISAGREE = Rule(
+    "logs disagree", "two servers committed different entries at one place of the log", "Z7"
+)
+EPOCH = Rule("epoch went back", "the log goes back to an earlier epoch", "Z7")
+TWICE = Rule("zxid used twice in the log", "two entries of the log have the same zxid", "Z7")
 
 
 class Placed(Struct, frozen=True):
@@ -41,7 +44,7 @@ class Placed(Struct, frozen=True):
     writes: Sequence[tuple[int, Request]]
     by_zxid: dict[int, Request]
     unknown: Sequence[Request]
-    findings: Sequence[Finding]
+    violations: Sequence[Violation]
 
 
 class Witness(Struct, frozen=True):
@@ -62,70 +65,49 @@ def place(requests: Sequence[Request], log: Log) -> Placed:
     """Match requests and log."""
     placed: list[tuple[int, Request]] = []
     unknown: list[Request] = []
-    findings: list[Finding] = []
+    violations: list[Violation] = []
     for r in requests:
         if r.kind != WRITE:
             continue
-        if r.outcome == OK and r.position is not None:
-            _acknowledged(r, r.position, log, placed, findings)
-        elif r.outcome == FAIL:
-            _refused(r, log, placed, findings)
+        if r.is_ok and r.position is not None:
+            placed.append((r.position, r))
+            if why := _lost(r, r.position, log):
+                words = f"{who(r)} was acknowledged at zxid {zxid(r.position)}, but {why}"
+                violations.append(Violation(LOST, words, r, notes=log.notes(r.position)))
+        elif r.is_failed:
+            _refused(r, log, placed, violations)
+        elif entry := log.entry_of(r.session, r.seq):
+            placed.append((entry.position, r))
         else:
-            entry = _entry_of(r, log)
-            if entry is not None:
-                placed.append((entry.position, r))
-            else:
-                unknown.append(r)
-    findings += _passed_over(requests, log)
+            unknown.append(r)
+    violations += _passed_over(requests, log)
     placed.sort(key=lambda p: (p[0], p[1].at))
     by_zxid: dict[int, Request] = {}
     for p, r in placed:
         by_zxid.setdefault(p, r)
-    return Placed(placed, by_zxid, unknown, findings)
+    return Placed(placed, by_zxid, unknown, violations)
 
 
-def _entry_of(r: Request, log: Log) -> Entry | None:
-    """The entry of a request: the first of those with its number that was carried out."""
-    if r.session is None or r.seq is None:
-        return None
-    entries = log.by_request.get((r.session, r.seq), [])
-    return next((e for e in entries if e.error is None), entries[0] if entries else None)
-
-
-def _acknowledged(
-    r: Request,
-    position: int,
-    log: Log,
-    placed: list[tuple[int, Request]],
-    findings: list[Finding],
-) -> None:
-    placed.append((position, r))
+def _lost(r: Request, position: int, log: Log) -> str | None:
+    """What the log has in place of a write that was acknowledged at this zxid. None if it has the
+    write, or cannot tell."""
     entry = log.at(position)
     if entry is not None and is_of(r, entry):
         if entry.error is not None:
-            why = f"the log says of it that it was refused ({code_of(entry.error)})"
-            findings.append(_lost(r, why))
-        elif not _same_value(r, entry):
-            findings.append(_lost(r, f"what the log holds there is {entry.type} {entry.value}"))
-        return
-    if log.covers(position) or log.is_past(position):
-        elsewhere = _entry_of(r, log)
-        if elsewhere is not None:
-            why = f"it is in the log at zxid {zxid(elsewhere.position)}"
-        elif entry is not None:
-            why = f"the log has another entry there ({entry.type})"
-        else:
-            why = "the log went on without it"
-        findings.append(_lost(r, why))
+            return f"the log says of it that it was refused ({code_of(entry.error)})"
+        if not _same_value(r, entry):
+            return f"what the log holds there is {entry.type} {entry.value}"
+        return None
+    if not (log.covers(position) or log.is_past(position)):
+        return None
+    if elsewhere := log.entry_of(r.session, r.seq):
+        return f"it is in the log at zxid {zxid(elsewhere.position)}"
+    if entry is not None:
+        return f"the log has another entry there ({entry.type})"
+    return "the log went on without it"
 
 
-def _lost(r: Request, why: str) -> Finding:
-    words = f"{who(r)} was acknowledged at zxid {zxid(r.position or 0)}, but {why}"
-    name, at = "acknowledged write lost", (r.position or 0,)
-    return Finding("Z8", name, words, r, r.done, (r,), zxids=at)
-
-
-def _passed_over(requests: Sequence[Request], log: Log) -> Iterator[Finding]:
+def _passed_over(requests: Sequence[Request], log: Log) -> Iterator[Violation]:
     """Lost writes of which a later one of their session, issued while they were open, was done."""
     if not log.is_whole:
         return
@@ -134,17 +116,21 @@ def _passed_over(requests: Sequence[Request], log: Log) -> Iterator[Finding]:
     for r in requests:
         if r.kind != WRITE or r.session is None or not r.seq:
             continue
-        took_effect = any(e.error is None for e in log.by_request.get((r.session, r.seq), ()))
-        if took_effect:
+        entry = log.entry_of(r.session, r.seq)
+        if entry is not None and entry.error is None:
             done.setdefault(r.session, []).append(r)
-        elif r.outcome == INFO and (r.session, r.seq) not in log.by_request:
+        elif entry is None and r.is_unsure:
             lost.setdefault(r.session, []).append(r)
     for session, missing in lost.items():
         for r in missing:
-            later = (o for o in done.get(session, ()) if _was_behind(o, r))
-            over = min(later, key=lambda o: o.seq or 0, default=None)
-            if over is not None:
-                yield _took_over(r, over)
+            behind = (o for o in done.get(session, ()) if _was_behind(o, r))
+            if later := min(behind, key=lambda o: o.seq or 0, default=None):
+                words = (
+                    f"{who(r)} was lost, but {who(later)}, which its session had issued after it "
+                    "while it was open, was done"
+                )
+                edges = [edge(r, later, "session", "comes before it in the session")]
+                yield Violation(PASSED_OVER, words, later, (r,), edges, last_line(r, later))
 
 
 def _was_behind(later: Request, r: Request) -> bool:
@@ -152,35 +138,21 @@ def _was_behind(later: Request, r: Request) -> bool:
     return (later.seq or 0) > (r.seq or 0) and (r.done < 0 or later.at < r.done)
 
 
-def _took_over(r: Request, later: Request) -> Finding:
-    words = (
-        f"{who(r)} was lost, but {who(later)}, which its session had issued after it while it was "
-        "open, was done"
-    )
-    forces = (Force(r, later, "session", "comes before it in the session"),)
-    line = max(r.at, r.done, later.at, later.done)
-    name = "lost write passed over"
-    return Finding("Z2", name, words, later, line, (r, later), forces)
-
-
 def _refused(
-    r: Request, log: Log, placed: list[tuple[int, Request]], findings: list[Finding]
+    r: Request, log: Log, placed: list[tuple[int, Request]], violations: list[Violation]
 ) -> None:
     entry = log.at(r.position) if r.position is not None else None
     if entry is not None and is_of(r, entry):
         placed.append((entry.position, r))
-        done: Entry | None = entry if entry.error is None else None
     elif r.position is not None and r.code in CERTAIN and not log.covers(r.position):
         placed.append((r.position, r))
-        done = None
+        return
     else:
-        done = _entry_of(r, log)
-        done = done if done is not None and done.error is None else None
-    if done is not None and r.code in NEVER_DONE and r.f not in ("write", "cas"):
-        at = zxid(done.position)
+        entry = log.entry_of(r.session, r.seq)
+    if entry and entry.error is None and r.code in NEVER_DONE and r.f not in ("write", "cas"):
+        at = zxid(entry.position)
         words = f"{who(r)} was refused ({r.code}), but the log says it was done, at zxid {at}"
-        place = (done.position,)
-        findings.append(Finding("Z3", "refused write done", words, r, r.done, (r,), zxids=place))
+        violations.append(Violation(DONE, words, r, notes=log.notes(entry.position)))
 
 
 def is_of(r: Request, entry: Entry) -> bool:
@@ -215,10 +187,9 @@ def _flagged(value: list[object]) -> list[object]:
     return value[:-1] if value and value[-1] == "" else value
 
 
-def log_rules(log: Log, placed: Placed) -> Iterator[Finding]:
+def log_rules(log: Log, placed: Placed) -> Iterator[Violation]:
     """What breaks Z7: epochs never go back, no zxid is given twice, and what one node has committed
     no other has otherwise."""
-    last = max((r.done for _, r in placed.writes), default=0)
     for clash in log.disagreements[:1]:
         a, b = clash.entries
         first, second = _differing(a, b)
@@ -226,20 +197,19 @@ def log_rules(log: Log, placed: Placed) -> Iterator[Finding]:
             f"at place {clash.index} of the log {clash.first} holds {first}, and {clash.second} "
             f"{second}; {len(log.disagreements)} places differ"
         )
-        yield _finding("logs disagree", text, (a, b), placed, last)
+        yield _in_log(DISAGREE, text, (a, b), placed)
     for a, b in log.backward[:1]:
-        what = "epoch went back" if b.term < a.term else "zxid used twice in the log"
         text = (
             f"entry {b.index} of the log ({b.type}) is at zxid {zxid(b.position)}, and entry "
             f"{a.index} before it ({a.type}) at zxid {zxid(a.position)}"
         )
-        yield _finding(what, text, (a, b), placed, last)
+        yield _in_log(EPOCH if b.term < a.term else TWICE, text, (a, b), placed)
 
 
 def _differing(a: Entry, b: Entry) -> tuple[str, str]:
     """Two entries in words, such that they can be told apart: with each other field that differs
     where what they say is the same."""
-    phrases = [f"{in_words(entry)} at zxid {zxid(entry.position)}" for entry in (a, b)]
+    phrases = [f"{entry.words} at zxid {zxid(entry.position)}" for entry in (a, b)]
     if phrases[0] != phrases[1]:
         return phrases[0], phrases[1]
     fields = [name for name in FIELDS if getattr(a, name) != getattr(b, name)]
@@ -250,18 +220,10 @@ def _differing(a: Entry, b: Entry) -> tuple[str, str]:
     return f"{phrases[0]} ({one})", f"the same ({other})"
 
 
-def _finding(
-    name: str, text: str, entries: tuple[Entry, ...], placed: Placed, last: int
-) -> Finding:
-    requests = [_request_of(entry, placed) for entry in entries]
-    core = tuple({r.at: r for r in requests if r is not None}.values())
-    at = core[-1] if core else None
-    line = max((max(r.done, r.at) for r in core), default=max(last, 0))
-    return Finding("Z7", name, text, at, line, core, entries=entries)
-
-
-def _request_of(entry: Entry, placed: Placed) -> Request | None:
-    r = placed.by_zxid.get(entry.position)
-    if r is not None and r.session == entry.session and r.seq == entry.seq:
-        return r
-    return None
+def _in_log(rule: Rule, text: str, entries: Sequence[Entry], placed: Placed) -> Violation:
+    """A violation that these entries show, with the requests that made them."""
+    makers = ((e, placed.by_zxid.get(e.position)) for e in entries)
+    core = [r for e, r in makers if r and (r.session, r.seq) == (e.session, e.seq)]
+    line = last_line(*core) if core else max([0, *(r.done for _, r in placed.writes)])
+    notes = [f"log, entry {e.index} at zxid {zxid(e.position)}: {e.words}" for e in entries]
+    return Violation(rule, text, core[-1] if core else None, core, (), line, notes)

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections.abc import Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.harness.history import History
-from weaklink.harness.op import FAIL, INVOKE, OK, Op
+from weaklink.checker.violation import Violation, zxid
+from weaklink.harness.history import Call, History
+from weaklink.harness.op import FAIL, INFO, OK, Op, code_of
 
 MOST_PARTS = 3  # of a multi, named in a sentence
 
@@ -29,11 +32,12 @@ AT_ITS_PLACE = BY_TREE | {"refused", "too-large", "no-memory"}
 COMPARED = frozenset({"precondition-failed", "busy"})  # a cas that got no further than its read
 
 
-class Request(Struct, frozen=True, gc=False):
-    """One operation. `at` and `done` are places in the history's ops (done: -1, nobody was told).
+class Request(Call, frozen=True, gc=False):
+    """A call, with what the rules ask of it millions of times at hand.
 
-    `call` and `ret` are in ns: a before b in real time exactly if a.ret < b.call. `position` (zxid)
-    is None where none was told, or where it is not that of the request.
+    `at` and `done` are places in the history's ops (done: -1, nobody was told). `call` and `ret`
+    are in ns: a before b in real time exactly if a.ret < b.call. `position` (zxid) is None where
+    none was told, or where it is not that of the request.
     """
 
     at: int
@@ -41,19 +45,18 @@ class Request(Struct, frozen=True, gc=False):
     f: str
     kind: int
     value: Any
-    key: Any
     call: int
     ret: int
-    outcome: str  # ok, fail or info
     code: str | None
-    error: Any
-    result: Any
-    observed: Any
-    process: Any
     node: str | None
     session: str | None
     seq: int | None
     position: int | None
+
+    @property
+    def key(self) -> Any:
+        """The register that was asked for; None where there is none."""
+        return None if self.invoke.key is UNSET else self.invoke.key
 
     @property
     def path(self) -> str | None:
@@ -68,13 +71,7 @@ class Request(Struct, frozen=True, gc=False):
     @property
     def watches(self) -> bool:
         """Whether it was to leave a watch."""
-        value = self.value
-        return (
-            self.kind == READ
-            and isinstance(value, (list, tuple))
-            and len(value) == 2
-            and value[1] is True
-        )
+        return self.kind == READ and _is_list(self.value, 2) and self.value[1] is True
 
 
 class Asked(Struct, frozen=True):
@@ -91,9 +88,8 @@ def requests(history: History) -> Asked:
     ops, partner = history.ops, history.partner
     asked: list[Request] = []
     foreign: dict[str, None] = {}
-    for at, op in enumerate(ops):
-        if op.type != INVOKE or not isinstance(op.process, int):
-            continue
+    for at in history.invoked:
+        op = ops[at]
         if op.f not in KNOWN or not fits(op.f, op.value):
             if op.f not in ADMINISTRATION:
                 foreign[op.f] = None
@@ -134,63 +130,30 @@ def _is_list(value: Any, length: int) -> bool:
 
 
 def _request(at: int, op: Op, j: int, done: Op | None) -> Request:
-    code = None
-    error = result = observed = node = session = seq = position = None
-    outcome, ret = "info", FOREVER
+    code = node = session = seq = position = None
+    ret = FOREVER
+    kind = READ if op.f in READS else SYNC if op.f == "sync" else WRITE
     if done is not None:
-        outcome = done.type
-        error = None if done.error is UNSET else done.error
-        code = code_of(error)
-        result = done.value
-        observed = done.observed
+        code = why if isinstance(why := code_of(done.error), str) else None
         node = None if done.node is UNSET else done.node
         session = None if done.session is UNSET else str(done.session)
         seq = None if done.seq is UNSET else done.seq
-        if outcome == OK or outcome == FAIL:
-            ret = done.time
-            position = _zxid(done.position)
-    kind = _kind(op.f, outcome, code)
-    if outcome == FAIL and code not in AT_ITS_PLACE and code not in COMPARED:
-        position = None
-    key = None if op.key is UNSET else op.key
+        ret = FOREVER if done.type == INFO else done.time
+        is_placed = done.type == OK or (done.type == FAIL and code in AT_ITS_PLACE | COMPARED)
+        if is_placed and type(done.position) is int and done.position >= 0:
+            position = done.position
+        if op.f == "cas" and done.type == FAIL and code in COMPARED:
+            kind = READ
+    if op.index < 0:  # pictures call an operation by its index
+        op = replace(op, index=at)
     return Request(
-        at, j, op.f, kind, op.value, key, op.time, ret, outcome, code, error, result, observed,
-        op.process, node, session, seq, position,
-    )  # fmt: skip
+        op, done, at, j, op.f, kind, op.value, op.time, ret, code, node, session, seq, position
+    )
 
 
-def _kind(f: str, outcome: str, code: str | None) -> int:
-    if f in READS:
-        return READ
-    if f == "sync":
-        return SYNC
-    if f == "cas" and outcome == FAIL and code in COMPARED:
-        return READ
-    return WRITE
-
-
-def _zxid(value: Any) -> int | None:
-    return value if type(value) is int and value >= 0 else None
-
-
-def code_of(error: Any) -> str | None:
-    """The code of an error, which is that alone or the first of a list.
-
-    >>> code_of(["no-node", "operation 2"]), code_of(None)
-    ('no-node', None)
-    """
-    if isinstance(error, (list, tuple)):
-        error = error[0] if error else None
-    return error if isinstance(error, str) else None
-
-
-def zxid(position: int) -> str:
-    """A zxid as people write it: epoch and index.
-
-    >>> zxid(2 << 32 | 15)
-    '2:15'
-    """
-    return f"{position >> 32}:{position & 0xFFFFFFFF}"
+def last_line(*requests: Request) -> int:
+    """The line at which the last of these was over."""
+    return max(max(r.done, r.at) for r in requests)
 
 
 def what(r: Request) -> str:
@@ -205,7 +168,7 @@ def what(r: Request) -> str:
         return f"{r.f} {path}{data}{wording.value(r.value[1]) if data else ''}"
     if r.f == "write":
         return f"write {wording.value(r.value)} at {path}"
-    if r.f == "cas" and isinstance(r.value, (list, tuple)) and len(r.value) == 2:
+    if r.f == "cas" and _is_list(r.value, 2):
         return f"cas {wording.value(r.value[0])} -> {wording.value(r.value[1])} at {path}"
     return f"{r.f} {path}" if path is not None else r.f
 
@@ -213,4 +176,14 @@ def what(r: Request) -> str:
 def who(r: Request) -> str:
     """Whose it was: "getData /a by process 3 through n2"."""
     through = f" through {r.node}" if r.node else ""
-    return f"{what(r)} by process {r.process}{through}"
+    return f"{what(r)} by process {r.invoke.process}{through}"
+
+
+def shown(violation: Violation, requests: Sequence[Request]) -> Violation:
+    """A violation as it is drawn: named, among the requests for all znodes, and with their zxids.
+    Where no request is to blame, the last one before its line stands in."""
+    at = violation.at or requests[max(bisect(requests, violation.line, key=lambda r: r.at) - 1, 0)]
+    core = {r.invoke.index: r for r in (*violation.core, violation.at) if r}
+    places = [(i, f"zxid {zxid(r.position)}") for i, r in core.items() if r.position is not None]
+    in_order = [core[i] for i in sorted(core)]
+    return replace(violation.named, at=at, core=in_order, places=places, all_keys=True)

@@ -18,19 +18,17 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.encode.encode import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
+from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.checker.zookeeper.chain import Chains, Link, chains, session
-from weaklink.checker.zookeeper.finding import Finding, anomaly
-from weaklink.checker.zookeeper.request import Request, requests, who
+from weaklink.checker.zookeeper.request import Request, requests, shown, who
 from weaklink.harness.clock import show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
-from weaklink.harness.fault_interval import background
+from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
 
 MOST_REMEMBERED = 2_000_000  # configurations; about 1 GB
@@ -39,50 +37,36 @@ Place = tuple[int, int]  # chain, link
 Configuration = tuple[tuple[int, ...], Any]  # how far each chain has come, state
 
 
-class Sought(Struct, frozen=True):
-    """What was found: an order, that there is none (then `stuck` are the requests at the front of
-    their chains where the search came furthest), or, by `why`, nothing."""
-
-    order: tuple[Request, ...] | None = None
-    stuck: tuple[Request, ...] = ()
-    why: str | None = None
+class _GaveUp(Exception):
+    """The search may not go on; the message says why."""
 
 
-def search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> Sought:
-    """One legal order of all that certainly took effect and some of what may have."""
+def search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> list[Request] | None:
+    """None if there is a legal order of all that certainly took effect and some of what may have.
+    Else the requests at the front of their chains where the search came furthest. Raises _GaveUp.
+    """
     seeker = _Seeker(chains)
     first: Configuration = ((0,) * len(chains.chains), chains.model.initial())
     if seeker.is_done(first):
-        return Sought(order=())
-    seen = {first}
-    path: list[Link] = []
-    stack = [seeker.next(first)]
-    best, furthest = first, -1
-    looked = 0
+        return None
+    seen, stack = {first}, [seeker.next(first)]
+    best = first
     while stack:
-        step = next(stack[-1], None)
-        if step is None:
+        configuration = next(stack[-1], None)
+        if configuration is None:
             stack.pop()
-            if path:
-                path.pop()
-            continue
-        link, configuration = step
-        if configuration in seen:
-            continue
-        looked += 1
-        if looked % SLICE == 0 and (why := budget.expired()):
-            return Sought(why=why)
-        if len(seen) >= most:
-            return Sought(why=f"limit of {most:,} configurations")
-        seen.add(configuration)
-        path.append(link)
-        far = sum(configuration[0])
-        if far > furthest:
-            best, furthest = configuration, far
-        if seeker.is_done(configuration):
-            return Sought(order=tuple(one.request for one in path if one.request))
-        stack.append(seeker.next(configuration))
-    return Sought(stuck=seeker.stuck(best))
+        elif configuration not in seen:
+            if len(seen) % SLICE == 0 and (why := budget.expired()):
+                raise _GaveUp(why)
+            if len(seen) >= most:
+                raise _GaveUp(f"limit of {most:,} configurations")
+            if seeker.is_done(configuration):
+                return None
+            seen.add(configuration)
+            if sum(configuration[0]) > sum(best[0]):
+                best = configuration
+            stack.append(seeker.next(configuration))
+    return seeker.stuck(best)
 
 
 class _Seeker:
@@ -116,8 +100,8 @@ class _Seeker:
         ends = zip(configuration[0], self._ends, strict=True)
         return all(at >= end for at, end in ends)
 
-    def next(self, configuration: Configuration) -> Iterator[tuple[Link, Configuration]]:
-        """What can come next, and the configuration after it."""
+    def next(self, configuration: Configuration) -> Iterator[Configuration]:
+        """The configurations after what can come next."""
         fronts, state = configuration
         if self._is_hopeless(fronts, state):
             return
@@ -130,13 +114,12 @@ class _Seeker:
                     if after is not None:
                         moved = (*fronts[:c], i + 1, *fronts[c + 1 :])
                         if i == fronts[c] and link.must and link.act.observes:
-                            yield link, (moved, after)
+                            yield moved, after
                             return
                         open_.append((link, (moved, after)))
                 if link.must:
                     break
-        open_.sort(key=_by_call)
-        yield from open_
+        yield from (after for _, after in sorted(open_, key=_by_call))
 
     def _is_hopeless(self, fronts: tuple[int, ...], state: Any) -> bool:
         """Whether some chain's next read can never be legal again."""
@@ -153,7 +136,7 @@ class _Seeker:
                 return True
         return False
 
-    def stuck(self, configuration: Configuration) -> tuple[Request, ...]:
+    def stuck(self, configuration: Configuration) -> list[Request]:
         """The requests that would come next, chain by chain, the first to return first."""
         waiting = []
         for c, chain in enumerate(self._chains):
@@ -161,7 +144,7 @@ class _Seeker:
             link = next(rest, None)
             if link is not None and link.request is not None:
                 waiting.append(link.request)
-        return tuple(sorted(waiting, key=lambda r: (r.ret, r.at)))
+        return sorted(waiting, key=lambda r: (r.ret, r.at))
 
 
 def _by_call(step: tuple[Link, Configuration]) -> tuple[bool, int]:
@@ -172,12 +155,9 @@ def _by_call(step: tuple[Link, Configuration]) -> tuple[bool, int]:
 
 SHOWN = 5  # requests beside the one that cannot be placed
 
-ORDERED = "ordered sequential consistency"
-SEQUENTIAL = "sequential consistency"
-KEEPS = {
-    ORDERED: "none keeps each session's own order, and real time among updates",
-    SEQUENTIAL: "none keeps each session's own order",
-}
+NO_ORDER = Rule(
+    "no order explains it", "a client got an answer that no order of the requests explains"
+)
 
 
 def ordered(history: History, budget: Budget) -> Result:
@@ -189,106 +169,80 @@ def ordered(history: History, budget: Budget) -> Result:
     its session has seen nothing newer. This does not compose, so the tree, or all registers
     together, are judged as one object.
     """
-    asked = _fit(history)
-    if isinstance(asked, str):
-        return Result(UNKNOWN, asked)
-    try:
-        outcome = search(chains(asked, real_time=True), budget)
-        if outcome.order is not None or outcome.why:
-            return _result(history, asked, outcome, ORDERED)
-        at, stuck = _shortest_prefix(asked, budget) or (outcome.stuck[0], outcome.stuck)
-    except Unfit as error:
-        return Result(UNKNOWN, str(error))
-    before = [r for r in asked if session(r) == session(at) and r.ret <= at.call and r.at < at.at]
-    return _result(history, asked, Sought(stuck=(at, *before[-1:], *stuck)), ORDERED)
+    return _judged(history, budget, MOST_REMEMBERED, real_time=True)
 
 
 def sequential(history: History, budget: Budget, most: int = MOST_REMEMBERED) -> Result:
     """Whether there is an order that respects sessions alone (Lamport 1979). `most` configurations
     are looked at before it is unknown."""
-    asked = _fit(history)
-    if isinstance(asked, str):
-        return Result(UNKNOWN, asked)
+    return _judged(history, budget, most, real_time=False)
+
+
+def _judged(history: History, budget: Budget, most: int, *, real_time: bool) -> Result:
+    asked = requests(history)
+    if foreign := ", ".join(asked.foreign):
+        return Result(UNKNOWN, f"the history has {foreign}, which are no requests of the service")
+    data = {"operations": len(asked.requests), "algorithm": "search"}
     try:
-        outcome = search(chains(asked, real_time=False), budget, most)
+        stuck = search(chains(asked.requests, real_time=real_time), budget, most)
+        if stuck is None:
+            return Result(VALID, None, data)
+        at, *others = _first_stuck(asked.requests, stuck, budget) if real_time else stuck
     except Unfit as error:
         return Result(UNKNOWN, str(error))
-    return _result(history, asked, outcome, SEQUENTIAL)
+    except _GaveUp as why:
+        return Result(UNKNOWN, f"{why}: no order of the requests found, none excluded", data)
+    words = f"{_answer(at)}; none keeps each session's own order"
+    words += ", and real time among updates" if real_time else ""
+    violation = Violation(NO_ORDER, words, at, [r for r in others if r.at != at.at][:SHOWN])
+    result = result_of(history, [shown(violation, asked.requests)], data)
+    return replace(result, cause=result.anomalies[0].sentence)
 
 
-def _fit(history: History) -> Sequence[Request] | str:
-    """The requests, or why they cannot be judged."""
-    asked = requests(history)
-    if asked.foreign:
-        return f"the history has {', '.join(asked.foreign)}, which are no requests of the service"
-    return asked.requests
-
-
-def _shortest_prefix(
-    asked: Sequence[Request], budget: Budget
-) -> tuple[Request, Sequence[Request]] | None:
-    """The request whose answer completes the shortest violating prefix, and those in its way.
+def _first_stuck(asked: Sequence[Request], stuck: list[Request], budget: Budget) -> list[Request]:
+    """The request whose answer completes the shortest violating prefix, the one before it in its
+    session, and those in its way. Where the budget does not allow that, the first that is `stuck`.
 
     A prefix of a history that has an order has one too: whatever returned by some time comes before
-    any update that is called later. So halving finds it. None where the budget does not allow it.
+    any update that is called later. So halving finds it.
     """
-    ends = sorted({r.ret for r in asked if r.ret != FOREVER})
+    ends = sorted({r.ret for r in asked if not r.is_unsure})
     low, high = 0, len(ends) - 1
-    stuck: Sequence[Request] = ()
-    while low < high:
-        middle = (low + high) // 2
-        outcome = search(chains(_until(asked, ends[middle]), real_time=True), budget)
-        if outcome.why:
-            return None
-        if outcome.order is None:
-            high, stuck = middle, outcome.stuck
-        else:
-            low = middle + 1
-    last = [r for r in asked if r.ret == ends[low]]
-    front = [r.at for r in stuck]
-    return min(last, key=lambda r: (r.at not in front, r.at)), stuck
+    front: list[Request] = []
+    try:
+        while low < high:
+            middle = (low + high) // 2
+            found = search(chains(_until(asked, ends[middle]), real_time=True), budget)
+            if found is None:
+                low = middle + 1
+            else:
+                high, front = middle, found
+        last = [r for r in asked if r.ret == ends[low]]
+        at = min(last, key=lambda r: (r not in front, r.at))
+    except _GaveUp:
+        at, front = stuck[0], stuck
+    before = [r for r in asked if session(r) == session(at) and r.ret <= at.call and r.at < at.at]
+    return [at, *before[-1:], *front]
 
 
 def _until(asked: Sequence[Request], time: int) -> list[Request]:
     """What was known at a time (ns)."""
     return [
-        r if r.ret <= time else replace(r, done=-1, ret=FOREVER, outcome="info", result=None)
+        r if r.ret <= time else replace(r, completion=None, done=-1, ret=FOREVER)
         for r in asked
         if r.call <= time
     ]
 
 
-def _result(history: History, asked: Sequence[Request], outcome: Sought, name: str) -> Result:
-    data = {"operations": len(asked), "algorithm": "search"}
-    if outcome.order is not None:
-        return Result(VALID, None, data)
-    if outcome.why:
-        return Result(
-            UNKNOWN, f"{outcome.why}: no order of the requests found, none excluded", data
-        )
-    at = outcome.stuck[0]
-    others = [r for r in outcome.stuck[1:] if r.at != at.at]
-    finding = Finding(
-        "",
-        "no order explains it",
-        _sentence(at, name),
-        at,
-        max(at.done, at.at),
-        (at, *others[:SHOWN]),
-    )
-    drawn = anomaly(finding, history, background(history))
-    return Result(INVALID, drawn.sentence, data, (drawn,))
-
-
-def _sentence(r: Request, name: str) -> str:
-    """Say that an answer fits no order."""
-    if r.outcome == "fail":
+def _answer(r: Request) -> str:
+    """A request and what came of it."""
+    if r.is_failed:
         answer = f"was refused with {r.code}"
     elif r.f in ("create", "setData", "delete", "multi", "write", "cas", "sync", "close"):
         answer = "was done"
     else:
         answer = f"was told {wording.value(_brief(r.result))}"
-    return f"{who(r)} {answer} at {show(r.ret)}; {KEEPS[name]}"
+    return f"{who(r)} {answer} at {show(r.ret)}"
 
 
 def _brief(result: object) -> object:

@@ -11,50 +11,43 @@ A reply that differs is named by what explains it: the last three are ways to br
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 
 from weaklink.checker import wording
-from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.zookeeper.finding import Finding, Force
+from weaklink.checker.calls import greatest_before
+from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import INDEX, Entry, Log, plain
 from weaklink.checker.zookeeper.place import Placed, is_of
-from weaklink.checker.zookeeper.replay import (
-    Applied,
-    Replay,
-    Znode,
-    is_path,
-    names_of,
-    split,
-    stat_of,
-)
-from weaklink.checker.zookeeper.request import (
-    BY_TREE,
-    READ,
-    SYNC,
-    WRITE,
-    Request,
-    code_of,
-    who,
-    zxid,
-)
+from weaklink.checker.zookeeper.replay import Applied, Replay, Znode, names_of, split, stat_of
+from weaklink.checker.zookeeper.request import BY_TREE, READ, SYNC, WRITE, Request, last_line, who
+from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.op import code_of
 
 UPDATES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 OF_CHILDREN = ("pzxid", "cversion", "numChildren")
 ROOT = "/"
 
+DIFFERS = Rule("reply differs from the state", "a reply does not match what the log says", "Z3")
+UNCOMMITTED = Rule("state never committed", "a client read data that was never committed", "Z7")
+AFTER_END = Rule(
+    "request after its session's end", "a request was served after its session had ended", "Z9"
+)
+OUTLIVED = Rule("ephemeral outlived its session", "an ephemeral znode outlived its session", "Z9")
+WRONG_NUMBER = Rule("sequence number wrong", "a sequential znode got the wrong number", "Z10")
+REUSED = Rule("sequence number reused", "two sequential znodes got the same number", "Z10")
+TORN = Rule("torn multi", "only a part of a multi took effect", "Z11")
 
-class Difference:
+
+class Difference(Struct, frozen=True):
     """What a reply said and the replay says, in words; the paths that it is about, and the zxids
     that the reply named."""
 
-    __slots__ = ("paths", "text", "zxids")
-
-    def __init__(self, text: str, paths: Sequence[str], zxids: Sequence[int] = ()) -> None:
-        self.text, self.paths, self.zxids = text, paths, zxids
+    text: str
+    paths: Sequence[str]
+    zxids: Sequence[int] = ()
 
 
 class Step:
@@ -72,7 +65,7 @@ class Step:
             return
         assert request is not None
         self.type, self.value = _as_entry(request)
-        self.error = None if request.outcome == "ok" else request.error or "refused"
+        self.error = None if request.is_ok else request.code or "refused"
         self.session, self.seq, self.time = request.session, request.seq or 0, None
 
 
@@ -117,7 +110,7 @@ class Comparison:
         self._dirty: set[int] = set()
         self._latest: dict[str, Request] = {}  # of each session, the last request
 
-    def run(self, requests: Sequence[Request]) -> Iterator[Finding]:
+    def run(self, requests: Sequence[Request]) -> Iterator[Violation]:
         """Yield how replies differ from the tree, in the order of the zxids."""
         reads = [r for r in requests if r.kind == READ and r.position is not None]
         place = self._log.place
@@ -135,7 +128,7 @@ class Comparison:
 
     # --- updates
 
-    def _step(self, step: Step) -> Iterator[Finding]:
+    def _step(self, step: Step) -> Iterator[Violation]:
         replay, unsure, r = self.replay, self._unsure, step.request
         unsure.reach(step.index, replay)
         if step.type == "multi":
@@ -146,7 +139,7 @@ class Comparison:
                 self.closed.setdefault(str(step.value), step.position)
         elif step.error is None and ended is not None:
             yield self._after_end(step, ended)
-        if step.error is not None and code_of(step.error) not in BY_TREE:
+        if step.error is not None and str(code_of(step.error)) not in BY_TREE:
             return  # refused before it came to the tree: by its session, by its place in it
         if self._is_repeated(step):
             return
@@ -158,12 +151,12 @@ class Comparison:
         if done.code is not None and step.type == "multi":
             for path in paths_of(step.type, step.value):
                 self._refused[path] = step.position
-        if r is not None and r.outcome != "info":
+        if r is not None and not r.is_unsure:
             self.compared += 1
             difference = self._compare_update(step, r, done)
             if difference is not None:
                 yield self._differs(r, step.position, difference)
-                if done.code is None and r.outcome == "ok" and r.f == "create":
+                if done.code is None and r.is_ok and r.f == "create":
                     self._follow(step, r, done)
 
     def _follow(self, step: Step, r: Request, done: Applied) -> None:
@@ -187,13 +180,12 @@ class Comparison:
         """Whether the log has this request a second time; it is done only once."""
         if step.session is None or not step.seq or step.type == "closeSession":
             return False
-        entries = self._log.by_request.get((step.session, step.seq), ())
-        if len(entries) < 2:
+        if len(self._log.by_request.get((step.session, step.seq), ())) < 2:
             return False
-        first = next((e for e in entries if e.error is None), entries[0])
-        return first.index != step.index
+        first = self._log.entry_of(step.session, step.seq)
+        return first is not None and first.index != step.index
 
-    def _after_end(self, step: Step, ended: int) -> Finding:
+    def _after_end(self, step: Step, ended: int) -> Violation:
         """An update of a session that the log had closed."""
         r = step.request
         what = " ".join((step.type, *paths_of(step.type, step.value)))
@@ -203,12 +195,10 @@ class Comparison:
             f"ended at zxid {zxid(ended)}"
         )
         shown = r or self._latest.get(step.session or "")
-        line = max(shown.done, shown.at) if shown is not None else 0
-        core = (shown,) if shown is not None else ()
-        name = "request after its session's end"
-        return Finding("Z9", name, text, shown, line, core, zxids=(ended, step.position))
+        line, notes = last_line(shown) if shown else 0, self._log.notes(ended, step.position)
+        return Violation(AFTER_END, text, shown, line=line, notes=notes)
 
-    def _after_close(self, requests: Sequence[Request]) -> Iterator[Finding]:
+    def _after_close(self, requests: Sequence[Request]) -> Iterator[Violation]:
         """Reads of sessions that had been closed in the state that they were answered from."""
         for r in requests:
             if r.kind != READ or r.position is None or r.session not in self.closed:
@@ -219,8 +209,7 @@ class Comparison:
                     f"{who(r)} was answered from zxid {zxid(r.position)}, though its session had "
                     f"ended at zxid {zxid(ended)}"
                 )
-                name = "request after its session's end"
-                yield Finding("Z9", name, text, r, r.done, (r,), zxids=(ended,))
+                yield Violation(AFTER_END, text, r, notes=self._log.notes(ended))
 
     # --- where no log reaches
 
@@ -229,7 +218,7 @@ class Comparison:
         if step.error is not None:
             return
         r = step.request
-        answer = r.result if r is not None and r.outcome == "ok" else None
+        answer = r.result if r is not None and r.is_ok else None
         parts = [(step.type, step.value, answer)]
         if step.type == "multi":
             results = answer if isinstance(answer, (list, tuple)) else ()
@@ -248,7 +237,7 @@ class Comparison:
         path = value[0]
         flags = (value[2] or "") if type_ == "create" and len(value) > 2 else ""
         if "s" in flags:
-            if not (isinstance(result, (list, tuple)) and result and isinstance(result[0], str)):
+            if _name(result) is None:
                 unsure.parents.add(split(path)[0])
                 return
             path = result[0]
@@ -285,7 +274,7 @@ class Comparison:
     def _compare_update(self, step: Step, r: Request, done: Applied) -> Difference | None:
         """How the answer to an update differs from what the replay makes of it."""
         paths = paths_of(step.type, step.value)
-        if r.outcome == "ok":
+        if r.is_ok:
             if done.code is not None:
                 at = f" (operation {done.failed})" if done.failed >= 0 else ""
                 return Difference(f"was acknowledged, when it had to be refused: {done.code}{at}",
@@ -297,8 +286,8 @@ class Comparison:
             return Difference(f"was refused ({r.code}), when nothing stood against it", paths)
         if done.code != r.code and {done.code, r.code} != {"refused", "node-exists"}:
             return Difference(f"was refused with {r.code}, when it had to be {done.code}", paths)
-        if done.failed >= 0 and isinstance(r.error, (list, tuple)) and len(r.error) > 1:
-            blamed = str(r.error[1])
+        if done.failed >= 0 and isinstance(r.last.error, (list, tuple)) and len(r.last.error) > 1:
+            blamed = str(r.last.error[1])
             if blamed.startswith("operation ") and blamed != f"operation {done.failed}":
                 return Difference(
                     f"was refused for its {blamed}, when it had to be operation {done.failed}",
@@ -352,13 +341,13 @@ class Comparison:
 
     # --- reads
 
-    def _read(self, r: Request) -> Iterator[Finding]:
+    def _read(self, r: Request) -> Iterator[Violation]:
         position = r.position or 0
         if position & INDEX and self._log.is_past(position):
             if position not in self._dirty:
                 self._dirty.add(position)
                 text = f"{who(r)} was answered from zxid {zxid(position)}, which is not in the log"
-                yield Finding("Z7", "state never committed", text, r, r.done, (r,))
+                yield Violation(UNCOMMITTED, text, r)
             return
         self._unsure.reach(self._log.place(position), self.replay)
         path = r.path
@@ -374,19 +363,16 @@ class Comparison:
         znode = self.replay.znodes.get(path)
         if r.f in ("read", "cas"):
             return self._compare_value(r, path, znode)
-        if r.outcome != "ok":
+        if not r.is_ok:
             if r.code == "no-node" and znode is not None:
                 return Difference("was refused (no-node), when the znode was there", [path])
             return None
-        if r.f == "exists":
-            if r.result is None:
-                return None if znode is None else Difference("saw no znode, when it was there",
-                                                             [path])  # fmt: skip
-            if znode is None:
-                return Difference("saw a znode, when there was none", [path], _zxids(r.result))
-            return self._compare_stat(path, r.result, stat_of(znode))
+        if r.f == "exists" and r.result is None:
+            return None if znode is None else Difference("saw no znode, when it was there", [path])
         if znode is None:
             return Difference("saw a znode, when there was none", [path], _zxids(r.result))
+        if r.f == "exists":
+            return self._compare_stat(path, r.result, stat_of(znode))
         if not isinstance(r.result, (list, tuple)) or len(r.result) != 2:
             return Difference(f"was answered {wording.value(r.result)}", [path])
         content, stat = r.result
@@ -398,10 +384,10 @@ class Comparison:
         return self._compare_stat(path, stat, stat_of(znode))
 
     def _compare_value(self, r: Request, path: str, znode: Znode | None) -> Difference | None:
-        if r.outcome == "ok":
+        if r.is_ok:
             seen = r.result
-        elif r.code == "precondition-failed" and r.observed is not UNSET:
-            seen = r.observed
+        elif r.code == "precondition-failed" and r.last.observed is not UNSET:
+            seen = r.last.observed
         else:
             return None
         data = None if znode is None else znode.data
@@ -410,10 +396,7 @@ class Comparison:
         return Difference(f"saw {wording.value(seen)}, when it was {wording.value(data)}", [path])
 
     def _compare_children(self, path: str, znode: Znode, seen: Any, stat: Any) -> Difference | None:
-        if path in self._unsure.parents:
-            return self._compare_stat(path, stat, stat_of(znode))
-        names = names_of(znode)
-        if seen == names:
+        if path in self._unsure.parents or seen == (names := names_of(znode)):
             return self._compare_stat(path, stat, stat_of(znode))
         if not isinstance(seen, (list, tuple)) or sorted(seen) != list(seen):
             return Difference(
@@ -431,21 +414,21 @@ class Comparison:
 
     # --- names
 
-    def _differs(self, r: Request, position: int, difference: Difference) -> Finding:
-        rule, name, because, core = self._explained(r, position, difference)
+    def _differs(self, r: Request, position: int, difference: Difference) -> Violation:
+        rule, because, core = self._explained(r, position, difference)
         verb = "at its zxid" if r.kind == WRITE else "at the zxid of its answer,"
         text = f"{who(r)} {difference.text}, {verb} {zxid(position)}{because}"
         forces = [_force(cause, r, position) for cause in core]
         since = [z for z in self._last(difference) if self._log.at(z) is not None]
-        if rule == "Z11" and (multi := self._torn(r, position, difference)) is not None:
+        if rule is TORN and (multi := self._torn(r, position, difference)) is not None:
             since = [multi.position]
-        zxids = tuple(sorted({position, *since})) if r.kind == WRITE else tuple(sorted(set(since)))
-        return Finding(rule, name, text, r, r.done, (*core, r), tuple(forces), zxids)
+        zxids = sorted({position, *since} if r.kind == WRITE else set(since))
+        return Violation(rule, text, r, core, forces, notes=self._log.notes(*zxids))
 
     def _explained(
         self, r: Request, position: int, difference: Difference
-    ) -> tuple[str, str, str, tuple[Request, ...]]:
-        """Rule, name, what to add in words, and the requests that bear on it."""
+    ) -> tuple[Rule, str, tuple[Request, ...]]:
+        """The rule, what to add in words, and the requests that bear on it."""
         replay, by_zxid = self.replay, self._placed.by_zxid
         if "?sequential" in difference.paths:
             created = _name(r.result)
@@ -453,8 +436,8 @@ class Comparison:
             again = f": {created} had been given at zxid {zxid(given[0])}" if given else ""
             earlier = by_zxid.get(given[0]) if given else None
             if given and given[0] < position:
-                return "Z10", "sequence number reused", again, (earlier,) if earlier else ()
-            return "Z10", "sequence number wrong", "", ()
+                return REUSED, again, (earlier,) if earlier else ()
+            return WRONG_NUMBER, "", ()
         for path in difference.paths:
             last = replay.touched.get(path)
             if last is None or last[1] != "closeSession" or path in replay.znodes:
@@ -462,18 +445,18 @@ class Comparison:
             if "no-node" not in difference.text and "did not see" not in difference.text:
                 maker = self._maker(r, path)
                 text = f": {path} was ephemeral, and its session had ended at zxid {zxid(last[0])}"
-                return "Z9", "ephemeral outlived its session", text, maker
+                return OUTLIVED, text, maker
         multi = self._torn(r, position, difference)
         if multi is not None:
             cause = multi.request
             was = "had been refused" if multi.error is not None else "is all or nothing"
             text = f": the multi at zxid {zxid(multi.position)}, which {was}, was done in part"
-            return "Z11", "torn multi", text, (cause,) if cause and cause is not r else ()
+            return TORN, text, (cause,) if cause and cause is not r else ()
         causes = [
             by_zxid.get(z) for z in dict.fromkeys((*self._last(difference), *difference.zxids))
         ]
         core = tuple({c.at: c for c in causes if c is not None and c is not r}.values())[:3]
-        return "Z3", "reply differs from the state", self._since(difference, position), core
+        return DIFFERS, self._since(difference, position), core
 
     def _maker(self, r: Request, path: str) -> tuple[Request, ...]:
         stat = r.result if r.f == "exists" else None
@@ -520,12 +503,12 @@ class Comparison:
         return f"; what it is about had last changed at zxid {zxid(last)}"
 
 
-def _force(cause: Request, r: Request, position: int) -> Force:
+def _force(cause: Request, r: Request, position: int) -> Edge:
     """An edge from what had been done to the reply that does not fit it."""
     at = zxid(cause.position) if cause.position is not None else "it"
     if cause.position is not None and cause.position > position:
-        return Force(cause, r, "wr", f"{at} is after {zxid(position)}")
-    return Force(cause, r, "zxid" if r.kind == WRITE else "wr", f"{at} is part of {zxid(position)}")
+        return edge(cause, r, "wr", f"{at} is after {zxid(position)}")
+    return edge(cause, r, "zxid" if r.kind == WRITE else "wr", f"{at} is part of {zxid(position)}")
 
 
 def paths_of(type_: str, value: Any) -> list[str]:
@@ -534,7 +517,7 @@ def paths_of(type_: str, value: Any) -> list[str]:
         return [op[1] for op in value if len(op) > 1]
     if type_ == "closeSession" or not isinstance(value, (list, tuple)) or not value:
         return []
-    return [value[0]] if is_path(value[0]) or isinstance(value[0], str) else []
+    return [value[0]] if isinstance(value[0], str) else []
 
 
 def _is_anybodys(step: Step) -> bool:
@@ -591,12 +574,11 @@ class Unsure:
         self.blind = False
         self._foreign = foreign
         self._log = log
-        self._starts = [first for first, _ in log.spans]
         self._gap = 0  # the last index reached, or passed, that no log covers
         self._within = False  # whether that is where the replay is
         self._alive: dict[str, int] = {}
         for r in requests:
-            if r.session is None or r.position is None or r.outcome != "ok" or r.kind == SYNC:
+            if r.session is None or r.position is None or not r.is_ok or r.kind == SYNC:
                 continue
             index = log.place(r.position)
             self._alive[r.session] = max(self._alive.get(r.session, 0), index)
@@ -606,7 +588,7 @@ class Unsure:
 
     def reach(self, index: int, replay: Replay) -> None:
         """The replay has come to this index, which is to be judged next."""
-        gap = self._last_gap(index)
+        gap = self._log.last_gap(index)
         was, self._within = self._within, gap == index
         if gap <= self._gap:
             return
@@ -625,14 +607,6 @@ class Unsure:
         for session in gone:  # for good: what is unsure of them stays so until it is made anew
             for path in replay.ephemerals.pop(session):
                 self._blur(path)
-
-    def _last_gap(self, index: int) -> int:
-        """The last index up to this one that no log covers; 0 where all are covered."""
-        i = bisect_right(self._starts, index) - 1
-        if i < 0:
-            return index
-        first, last = self._log.spans[i]
-        return index if index > last else first - 1
 
     def _blur_all(self, request: Request) -> None:
         """All that an unknown write may change, now or later."""
@@ -687,16 +661,9 @@ def _earliest(
     requests: Sequence[Request], unknown: Iterable[Request], log: Log
 ) -> list[tuple[int, Request]]:
     """Each unknown write with the index after which it must be."""
-    answered = sorted((r for r in requests if r.position is not None and r.ret < FOREVER),
-                  key=lambda r: r.ret)  # fmt: skip
-    earliest = []
-    i = last = 0
-    for r in sorted(unknown, key=lambda r: r.call):
-        while i < len(answered) and answered[i].ret < r.call:
-            last = max(last, log.place(answered[i].position or 0))
-            i += 1
-        earliest.append((last, r))
-    return earliest
+    told = (r for r in requests if r.position is not None)
+    newest = greatest_before(told, lambda r: log.place(r.position or 0))
+    return [(log.place(top.position or 0) if (top := newest(r)) else 0, r) for r in unknown]
 
 
 def _writes(r: Request) -> list[tuple[str, Sequence[object]]]:

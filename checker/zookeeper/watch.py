@@ -20,10 +20,11 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.zookeeper.finding import Finding, Force
+from weaklink.checker.calls import greatest_so_far, grouped
+from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import INDEX, Log
 from weaklink.checker.zookeeper.replay import CHANGED, CHILD, CREATED, DELETED, Replay
-from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who, zxid
+from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who
 from weaklink.harness.history import History
 from weaklink.harness.op import WATCH
 
@@ -35,6 +36,15 @@ FIRES = {
 }
 NEVER_LEFT = frozenset({"no-node", "refused"})  # a read that was so refused left no watch
 
+LATE = Rule("event after reply", "a client saw a change before its watch told it", "W1")
+TWICE = Rule("event twice", "a watch fired twice", "W2")
+WRONG = Rule("wrong event", "a watch reported the wrong change", "W2")
+DISORDER = Rule("events out of order", "watches fired out of order", "W3")
+LOST = Rule("lost watch", "a watch never fired, though its znode changed", "W4")
+UNASKED = Rule("event that nobody asked for", "a client got an event without a watch", "W5")
+UNTRUE = Rule("event without a change", "a watch fired, though nothing had changed", "W5")
+AFTER_END = Rule("event after its session's end", "a watch fired after its session had ended", "W6")
+
 
 class Event(Struct, frozen=True, gc=False):
     """One watch event that a client was sent: the change's type, path and zxid."""
@@ -44,6 +54,11 @@ class Event(Struct, frozen=True, gc=False):
     path: str
     position: int
     node: str | None
+
+    @property
+    def slots(self) -> list[Slot]:
+        """The kinds of watch that it may be of."""
+        return [(self.path, kind) for kind in (DATA, CHILDREN) if self.type in FIRES[kind]]
 
 
 class Registered(Struct, frozen=True, gc=False):
@@ -91,9 +106,9 @@ class Watches:
 
     def _register(self, r: Request) -> None:
         path = r.path
-        if path is None or (r.outcome == "fail" and r.code in NEVER_LEFT):
+        if path is None or (r.is_failed and r.code in NEVER_LEFT):
             return
-        if r.outcome == "ok" and r.position is not None and r.session is not None:
+        if r.is_ok and r.position is not None and r.session is not None:
             watches = self.left.setdefault(r.session, {})
             slot = (path, KIND_OF.get(r.f, DATA))
             watches.setdefault(slot, []).append(Registered(r.position, r))
@@ -122,13 +137,10 @@ def watch_rules(
     by_zxid: Mapping[int, Request],
     *,
     all_known: bool,
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     """What breaks W1 to W6. `replay` has recorded the changes of all paths that are watched;
     `all_known` says whether every watch that was set is in the history (no recipes)."""
-    heard: dict[str, list[Request]] = {}
-    for r in requests:
-        if r.session is not None and r.position is not None and r.done >= 0:
-            heard.setdefault(r.session, []).append(r)
+    heard = grouped((r for r in requests if r.position is not None), lambda r: r.session)
     for session in sorted({*watches.events, *watches.left}):
         judge = _Session(watches, session, heard.get(session, []), replay, log, by_zxid, all_known)
         yield from judge.unasked()
@@ -163,10 +175,7 @@ class _Session:
         replies.sort(key=lambda r: r.done)
         self._replies = replies
         self._lines = [r.done for r in replies]
-        self._tops: list[Request] = []  # of the replies so far, the one with the greatest zxid
-        for r in replies:
-            top = self._tops[-1] if self._tops else r
-            self._tops.append(r if (r.position or 0) > (top.position or 0) else top)
+        self._tops = greatest_so_far(replies, lambda r: r.position or 0)
         self._nodes = [r.node for r in replies]
 
     # --- what happened to a path
@@ -205,61 +214,52 @@ class _Session:
 
     # --- W2, W5: events that should not be
 
-    def unasked(self) -> Iterator[Finding]:
-        """Findings about events that no watch can have fired."""
+    def unasked(self) -> Iterator[Violation]:
+        """Events that no watch can have fired."""
         fired: dict[Slot, int] = {}
         for event in self._events:
-            kinds = [kind for kind in (DATA, CHILDREN) if event.type in FIRES[kind]]
-            slots = [(event.path, kind) for kind in kinds]
-            finding = self._untrue(event, slots)
-            if finding is not None:
-                yield finding
+            slots = event.slots
+            if untrue := self._untrue(event, slots):
+                yield untrue
                 continue
-            armed = [slot for slot in slots if self._armed(slot, event, fired)]
-            if armed:
+            if armed := next((slot for slot in slots if self._armed(slot, event, fired)), None):
                 # A deletion may be told once for both kinds of watch, or once for each.
-                for slot in armed[:1]:
-                    fired[slot] = max(event.position, fired.get(slot, -1))
+                fired[armed] = max(event.position, fired.get(armed, -1))
                 continue
             perhaps_left = {(self._session, event.path), (None, event.path)} & self._all.maybe
             if perhaps_left or not self._all_known:
                 continue
-            yield self._without_watch(event, slots)
+            yield self._without_watch(event)
 
     def _armed(self, slot: Slot, event: Event, fired: Mapping[Slot, int]) -> bool:
         since = fired.get(slot, -1)
         watches = self._left.get(slot, ())
         return any(since <= w.position < event.position for w in watches)
 
-    def _without_watch(self, event: Event, slots: Sequence[Slot]) -> Finding:
-        before = [w for slot in slots for w in self._left.get(slot, ())
-                  if w.position < event.position]  # fmt: skip
-        at = before[-1].request if before else self._before(event.line)
+    def _without_watch(self, event: Event) -> Violation:
+        before = self._set_before(event)
         sentence = self._sentence(event)
         if before:
             setter = who(before[-1].request)
             text = f"{sentence}, a second time for the one watch that {setter} had set"
-            return self._finding("W2", "event twice", text, at, event)
+            return self._told(TWICE, text, event, before[-1].request)
         text = f"{sentence}, though it had set no watch on that"
-        return self._finding("W5", "event that nobody asked for", text, at, event)
+        return self._told(UNASKED, text, event)
 
-    def _untrue(self, event: Event, slots: Sequence[Slot]) -> Finding | None:
+    def _untrue(self, event: Event, slots: Sequence[Slot]) -> Violation | None:
         """Whether an event tells of what did not happen at its zxid."""
         if not self._known(event.position):
             return None
         types = [t for slot in slots for t in self._types_at(slot, event.position)]
         if event.type in types or self._is_summary(event):
             return None
-        at = self._before(event.line)
-        other = [
-            t for kind in (DATA, CHILDREN) for t in self._types_at((event.path, kind),
-                                                                   event.position)
-        ]  # fmt: skip
+        both = ((event.path, DATA), (event.path, CHILDREN))
+        other = [t for slot in both for t in self._types_at(slot, event.position)]
         if other:
             text = f"{self._sentence(event)}, when it was {_verb(other[0])}"
-            return self._finding("W2", "wrong event", text, at, event)
+            return self._told(WRONG, text, event)
         text = f"{self._sentence(event)}, when nothing had changed there"
-        return self._finding("W5", "event without a change", text, at, event)
+        return self._told(UNTRUE, text, event)
 
     def _is_summary(self, event: Event) -> bool:
         """Whether an event tells what is so at its zxid, as a server does to which a session has
@@ -273,7 +273,7 @@ class _Session:
 
     # --- W3, W6
 
-    def order(self) -> Iterator[Finding]:
+    def order(self) -> Iterator[Violation]:
         """Events in the order of their changes."""
         top: Event | None = None
         for event in self._events:
@@ -282,25 +282,23 @@ class _Session:
                     f"{self._sentence(event)} only after it had been told that {top.path} was "
                     f"{_verb(top.type)} at zxid {zxid(top.position)}"
                 )
-                at = self._before(event.line)
-                yield self._finding("W3", "events out of order", text, at, event)
+                yield self._told(DISORDER, text, event)
             if top is None or event.position > top.position:
                 top = event
 
-    def late(self, ended: int | None) -> Iterator[Finding]:
-        """Findings about events after the session's end."""
+    def late(self, ended: int | None) -> Iterator[Violation]:
+        """Events after the session's end."""
         for event in self._events:
             if ended is not None and event.position > ended:
                 text = (
                     f"{self._sentence(event)}, though the session had ended at zxid {zxid(ended)}"
                 )
-                at = self._before(event.line)
-                yield self._finding("W6", "event after its session's end", text, at, event)
+                yield self._told(AFTER_END, text, event)
 
     # --- W1, W4: events that came late, or never
 
-    def expected(self) -> Iterator[Finding]:
-        """Findings about watches that did not fire the event that they had to."""
+    def expected(self) -> Iterator[Violation]:
+        """Watches that did not fire the event that they had to."""
         done: set[tuple[Slot, int]] = set()
         for slot, watches in sorted(self._left.items()):
             for watch in watches:
@@ -309,11 +307,10 @@ class _Session:
                     continue
                 done.add((slot, z))
                 self._all.expected += 1
-                finding = self._missing(slot, watch, z)
-                if finding is not None:
-                    yield finding
+                if missing := self._missing(slot, watch, z):
+                    yield missing
 
-    def _missing(self, slot: Slot, watch: Registered, z: int) -> Finding | None:
+    def _missing(self, slot: Slot, watch: Registered, z: int) -> Violation | None:
         event = self._served(slot, watch, z)
         if event is not None and event.position <= z:
             return None
@@ -323,37 +320,29 @@ class _Session:
             return None
         return self._lost(slot, watch, z, reply)
 
-    def early(self) -> Iterator[Finding]:
-        """Findings about events that came after news they had to precede."""
+    def early(self) -> Iterator[Violation]:
+        """Events that came after news they had to precede."""
         for event in self._events:
             i = bisect_left(self._lines, event.line)
             reply = self._first_reply(event.position, i)
             if reply is None:
                 continue
-            watch = self._latest(event)
+            watch = max(self._set_before(event), key=lambda w: w.position, default=None)
             text = (
-                f"{who(reply)} was answered from zxid {zxid(reply.position or 0)} before its "
+                f"{who(reply)} was answered from zxid {zxid(reply.position)} before its "
                 f"session was told that {event.path} was {_verb(event.type)} at zxid "
                 f"{zxid(event.position)}"
             )
             if watch is None:
-                yield self._finding("W1", "event after reply", text, reply, event)
+                yield self._told(LATE, text, event, reply)
                 continue
             text += f", for which {what(watch.request)} had set a watch"
-            yield self._story(
-                "W1", "event after reply", text, watch, event.position, reply, event.line
-            )
+            yield self._story(LATE, text, watch, event.position, reply, event.line)
 
-    def _latest(self, event: Event) -> Registered | None:
-        """The last watch that an event may have been of."""
-        watches = [
-            watch
-            for kind in (DATA, CHILDREN)
-            if event.type in FIRES[kind]
-            for watch in self._left.get((event.path, kind), ())
-            if watch.position < event.position
-        ]
-        return max(watches, key=lambda w: w.position, default=None)
+    def _set_before(self, event: Event) -> list[Registered]:
+        """The watches that an event may have been of."""
+        watches = (watch for slot in event.slots for watch in self._left.get(slot, ()))
+        return [watch for watch in watches if watch.position < event.position]
 
     def _served(self, slot: Slot, watch: Registered, z: int) -> Event | None:
         """The event that the watch fired: of the first change, or, where the session has moved or
@@ -389,14 +378,14 @@ class _Session:
         end = bisect_right(zxids, looked)
         return DELETED in types[bisect_right(zxids, watch.position) : end]
 
-    def _lost(self, slot: Slot, watch: Registered, z: int, reply: Request) -> Finding:
+    def _lost(self, slot: Slot, watch: Registered, z: int, reply: Request) -> Violation:
         types = self._types_at(slot, z)
         text = (
             f"{who(watch.request)} had set a watch, and {slot[0]} was {_verb(types[0])} at "
             f"zxid {zxid(z)}, but its session never heard of it, though {who(reply)} was answered "
-            f"from zxid {zxid(reply.position or 0)}"
+            f"from zxid {zxid(reply.position)}"
         )
-        return self._story("W4", "lost watch", text, watch, z, reply, reply.done)
+        return self._story(LOST, text, watch, z, reply, reply.done)
 
     # --- words
 
@@ -407,35 +396,30 @@ class _Session:
             f"{_verb(event.type)} at zxid {zxid(event.position)}"
         )
 
-    def _before(self, line: int) -> Request | None:
-        """The session's last reply before a line, else its first one."""
-        i = bisect_left(self._lines, line)
-        if i:
-            return self._replies[i - 1]
-        return self._replies[0] if self._replies else None
-
-    def _finding(
-        self, rule: str, name: str, text: str, at: Request | None, event: Event
-    ) -> Finding:
-        change = self._by_zxid.get(event.position)
-        core = tuple(r for r in (change, at) if r is not None)
-        forces: tuple[Force, ...] = ()
-        if change is not None and at is not None and change is not at:
-            forces = (Force(change, at, "event", f"{event.type} at zxid {zxid(event.position)}"),)
-        return Finding(rule, name, text, at, event.line, core, forces, (event.position,))
+    def _told(self, rule: Rule, text: str, event: Event, at: Request | None = None) -> Violation:
+        """A violation by an event. Unless a request is given, the session's last reply before the
+        event is marked, or else its first one."""
+        if at is None and self._replies:
+            at = self._replies[max(bisect_left(self._lines, event.line) - 1, 0)]
+        z = event.position
+        core = [self._by_zxid[z]] if z in self._by_zxid else []
+        edges = [edge(r, at, "event", f"{event.type} at zxid {zxid(z)}") for r in core if at]
+        return Violation(rule, text, at, core, edges, event.line, self._log.notes(z))
 
     def _story(
-        self, rule: str, name: str, text: str, watch: Registered, z: int, reply: Request, line: int
-    ) -> Finding:
-        change = self._by_zxid.get(z)
-        core = [watch.request, *([change] if change else []), reply]
-        forces = []
-        if change is not None:
-            forces.append(Force(watch.request, change, "rw", "set a watch before this"))
-            forces.append(Force(change, reply, "wr", f"{zxid(z)} is part of what it saw"))
+        self, rule: Rule, text: str, watch: Registered, z: int, reply: Request, line: int
+    ) -> Violation:
+        """A watch, the change at zxid z that had to fire it, and a reply that saw the change."""
+        core = [watch.request]
+        if change := self._by_zxid.get(z):
+            core.append(change)
+            edges = [
+                edge(watch.request, change, "rw", "set a watch before this"),
+                edge(change, reply, "wr", f"{zxid(z)} is part of what it saw"),
+            ]
         else:
-            forces.append(Force(watch.request, reply, "session", "set a watch before this"))
-        return Finding(rule, name, text, reply, line, tuple(core), tuple(forces), (z,))
+            edges = [edge(watch.request, reply, "session", "set a watch before this")]
+        return Violation(rule, text, reply, core, edges, line, self._log.notes(z))
 
 
 def _verb(type_: str) -> str:

@@ -57,14 +57,14 @@ def test_whole_round_is_valid():
 
 def test_begin_before_another_has_asked_to_enter_is_invalid():
     result = judge(enter(0, 2, 1, 1, 2), enter(3, 4, 2, 5, 6))
-    assert EARLY in result.data["broken"]
+    assert EARLY.name in result.data["broken"]
     assert "only 1 of 2 had asked to enter: participant 2 had not" in str(result.cause)
     assert {edge.kind for edge in result.anomalies[0].edges} == {"rt", "barrier"}
 
 
 def test_begin_in_a_state_before_another_came_is_invalid_though_it_had_asked():
     result = judge(enter(0, 9, 1, 1, 2), enter(1, 8, 2, 5, 6))
-    assert result.data["broken"] == {EARLY: 1}
+    assert result.data["broken"] == {EARLY.name: 1}
     assert (
         "process 1 began round 1 at zxid 1:2, though process 2 entered it only at zxid 1:5"
         in str(result.cause)
@@ -86,7 +86,7 @@ def test_one_that_comes_late_in_place_of_another_is_valid():
 
 def test_leaving_while_another_is_there_is_invalid():
     result = judge(*BOTH_IN, *BOTH_WORK, leave(9, 10, 1, 6, 6), leave(11, 13, 2, 8, 8))
-    assert result.data["broken"] == {LEFT: 1}
+    assert result.data["broken"] == {LEFT.name: 1}
     assert "deleted its znode only at zxid 1:8" in str(result.cause)
     assert len(result.anomalies[0].core) == 3
 
@@ -94,7 +94,7 @@ def test_leaving_while_another_is_there_is_invalid():
 def test_leaving_while_another_still_computes_is_invalid():
     slow = [compute(6, 20, 2, 9), asked(21, 22, "leave", 2, "fail")]
     result = judge(*BOTH_IN, compute(6, 7, 1, 4), leave(9, 10, 1, 6, 6), *slow)
-    assert result.data["broken"] == {LEFT: 1}
+    assert result.data["broken"] == {LEFT.name: 1}
     assert "which had entered at zxid 1:2, computed only at zxid 1:9" in str(result.cause)
 
 
@@ -126,7 +126,7 @@ def test_round_that_begins_while_another_is_in_the_one_before_is_invalid():
     following = enter(14, 17, 1, 8, 10, round_=2, process=11)
     other = asked(14, 15, "enter", 2, "info", round_=2, process=12)
     result = judge(*BOTH_IN, *BOTH_WORK, gone, still, following, other)
-    assert result.data["broken"] == {MIXED: 1}
+    assert result.data["broken"] == {MIXED.name: 1}
     assert "process 11 began round 2 at zxid 1:10, while process 2 was still in round 1" in str(
         result.cause
     )

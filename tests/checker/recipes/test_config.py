@@ -11,6 +11,7 @@ from tests.checker.by_hand import call, merged
 from tests.seeds import Seeds
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.config import BACK, EARLY, MIX, UNASKED, Config
+from weaklink.checker.violation import Rule
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32
@@ -59,7 +60,7 @@ def test_whole_configurations_that_never_go_back_are_valid(parts: list[Any]) -> 
 
 
 @pytest.mark.parametrize(
-    ("parts", "name"),
+    ("parts", "rule"),
     [
         ([ONE, TWO, read(9, 11, [1, 2], 14)], MIX),
         ([ONE, TWO, read(9, 11, [2, 1], 14)], MIX),
@@ -76,11 +77,11 @@ def test_whole_configurations_that_never_go_back_are_valid(parts: list[Any]) -> 
     ],
 )
 def test_mixed_or_older_or_early_configurations_are_invalid_and_named(
-    parts: list[Any], name: str
+    parts: list[Any], rule: Rule
 ) -> None:
     result = judge(*parts)
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(name)
+    assert result.cause is not None and result.cause.startswith(rule.name)
 
 
 def test_mix_is_told_with_its_parts_and_drawn_with_both_configurations() -> None:

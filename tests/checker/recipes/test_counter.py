@@ -9,6 +9,7 @@ import pytest
 from tests.checker.by_hand import call, merged
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.counter import BACK, LOST, TWICE, Count, Retries
+from weaklink.checker.violation import Rule
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32
@@ -64,7 +65,7 @@ def test_counters_that_lose_nothing_are_valid(parts: list[Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("parts", "name"),
+    ("parts", "rule"),
     [
         ([ONE, made(2, 3, 1, 1, 8)], LOST),  # the same value again
         ([ONE, made(0, 1, 1, 1, 6), made(4, 5, 2, 2, 9)], LOST),  # also where they overlap
@@ -82,11 +83,11 @@ def test_counters_that_lose_nothing_are_valid(parts: list[Any]) -> None:
     ],
 )
 def test_counters_that_lose_or_count_twice_are_invalid_and_named(
-    parts: list[Any], name: str
+    parts: list[Any], rule: Rule
 ) -> None:
     result = judge(*parts)
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(name)
+    assert result.cause is not None and result.cause.startswith(rule.name)
 
 
 def test_lost_update_is_told_with_both_increments_and_drawn() -> None:

@@ -55,7 +55,7 @@ def test_leaders_one_after_the_other_are_valid():
 
 def test_write_of_an_older_leader_after_one_of_a_newer_is_invalid():
     result = judge(lead(0, 1, 0, 5), *SECOND, write(12, 13, 0, 3, 11))
-    assert result.data["broken"] == {LEADER.stale: 1}
+    assert result.data["broken"] == {LEADER.stale.name: 1}
     assert "process 0 went on though its session had ended" in str(result.cause)
 
 
@@ -66,7 +66,7 @@ def test_write_of_an_older_leader_that_is_refused_is_valid():
 
 def test_leader_that_leads_before_another_resigns_is_invalid():
     result = judge(FIRST[0], FIRST[1], resign(4, 5, 0, 12), *SECOND)
-    assert result.data["broken"] == {LEADER.two: 1}
+    assert result.data["broken"] == {LEADER.two.name: 1}
     assert "process 1 led at zxid 1:8, though process 0, which led from zxid 1:5 on" in str(
         result.cause
     )
@@ -75,13 +75,13 @@ def test_leader_that_leads_before_another_resigns_is_invalid():
 def test_leader_whose_znode_is_older_than_an_earlier_leaders_is_invalid():
     older = [lead(0, 9, 0, 5, held=11), write(10, 12, 0, 1, 12)]
     result = judge(*older, lead(1, 2, 1, 7, held=8))
-    assert result.data["broken"] == {FELL: 1}
+    assert result.data["broken"] == {FELL.name: 1}
     assert "process 0 with token 1:5 was the first in line at zxid 1:11" in str(result.cause)
 
 
 def test_two_that_were_first_in_the_same_state_are_invalid():
     result = judge(lead(0, 3, 0, 5, held=8), lead(1, 4, 1, 7, held=8), write(5, 6, 1, 1, 9))
-    assert FELL in result.data["broken"]
+    assert FELL.name in result.data["broken"]
 
 
 def test_answers_that_come_late_do_not_turn_the_order_of_leaders():
@@ -91,12 +91,12 @@ def test_answers_that_come_late_do_not_turn_the_order_of_leaders():
 
 def test_token_below_one_given_before_it_was_asked_for_is_invalid():
     result = judge(lead(0, 1, 0, 5), write(2, 3, 0, 1, 6), lead(6, 7, 1, 4, held=7))
-    assert BACK in result.data["broken"]
+    assert BACK.name in result.data["broken"]
 
 
 def test_accepted_write_in_another_session_is_invalid_though_nobody_else_leads():
     result = judge(lead(0, 1, 0, 5), write(2, 3, 0, 1, 6, session="s9"))
-    assert result.data["broken"] == {AFTER: 1}
+    assert result.data["broken"] == {AFTER.name: 1}
     assert "accepted in session s9" in str(result.cause)
 
 

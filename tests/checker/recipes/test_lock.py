@@ -58,8 +58,8 @@ def test_write_with_an_older_token_after_a_newer_write_is_invalid_and_named():
     history = merged(acquire(0, 1, 0, 5), *TWO_TURNS[3:], late)
     result = judge(history)
     assert result.verdict == "invalid"
-    assert result.data["broken"] == {LOCK.stale: 1}
-    assert result.cause.startswith(LOCK.stale)
+    assert result.data["broken"] == {LOCK.stale.name: 1}
+    assert result.cause.startswith(LOCK.stale.name)
     assert "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.cause
     anomaly = result.anomalies[0]
     assert history.ops[anomaly.at].value == 3
@@ -96,12 +96,12 @@ def test_order_of_writes_is_that_of_zxids_and_not_of_answers():
 
 def test_token_given_twice_is_invalid():
     result = judge(merged(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5), write(3, 4, 1, 1, 9)))
-    assert result.data["broken"] == {TWICE: 1}
+    assert result.data["broken"] == {TWICE.name: 1}
 
 
 def test_token_below_one_that_had_been_given_before_is_invalid():
     result = judge(merged(acquire(0, 1, 0, 5), write(2, 3, 0, 1, 6), acquire(6, 7, 1, 4)))
-    assert result.data["broken"] == {BACK: 1}
+    assert result.data["broken"] == {BACK.name: 1}
 
 
 def test_tokens_of_acquires_that_overlap_may_come_in_any_order():
@@ -117,7 +117,7 @@ def test_two_that_hold_the_lock_at_one_zxid_are_invalid():
         release(6, 7, 0, 10),
     )
     result = judge(history)
-    assert result.data["broken"] == {LOCK.two: 1}
+    assert result.data["broken"] == {LOCK.two.name: 1}
     assert "gave it up only at zxid 1:10" in result.cause
 
 

@@ -11,6 +11,7 @@ from tests.checker.by_hand import call, merged
 from tests.seeds import Seeds
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.queue import LOST, NOWHERE, ORDER, TWICE, Queue
+from weaklink.checker.violation import Rule
 from weaklink.harness.contracts.checker import Result
 
 Z = 1 << 32
@@ -73,7 +74,7 @@ def test_queues_that_lose_nothing_and_keep_order_are_valid(parts: list[Any]) -> 
 
 
 @pytest.mark.parametrize(
-    ("parts", "name"),
+    ("parts", "rule"),
     [
         ([A, TOOK_A, take(6, 7, 1, 0, 9), END], TWICE),
         ([A, TOOK_A, take(6, 7, 1, 1, 9, value=100), END], TWICE),  # one value as two items
@@ -96,11 +97,11 @@ def test_queues_that_lose_nothing_and_keep_order_are_valid(parts: list[Any]) -> 
     ],
 )
 def test_queues_that_lose_or_give_twice_or_mix_up_are_invalid_and_named(
-    parts: list[Any], name: str
+    parts: list[Any], rule: Rule
 ) -> None:
     result = judge(*parts)
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(name)
+    assert result.cause is not None and result.cause.startswith(rule.name)
 
 
 def test_item_taken_twice_is_told_with_both_takes_and_drawn() -> None:

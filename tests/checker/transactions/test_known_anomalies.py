@@ -11,10 +11,11 @@ from by_edge import right
 from every_level import Transaction, seen, transactions
 
 from weaklink.checker.budget import Unlimited
+from weaklink.checker.calls import Unfit
 from weaklink.checker.transactions.judge import judge
 from weaklink.checker.transactions.level import LEVELS, Level
 from weaklink.checker.transactions.observed import observed as came
-from weaklink.checker.transactions.parts import Unfit, parts
+from weaklink.checker.transactions.parts import parts
 from weaklink.harness.contracts.checker import INVALID
 from weaklink.harness.readers.foreign import load
 

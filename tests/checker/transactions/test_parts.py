@@ -13,8 +13,9 @@ import pytest
 from test_agreement import scrambled
 
 from tests.seeds import Seeds
+from weaklink.checker.calls import Unfit
 from weaklink.checker.transactions.observed import observed
-from weaklink.checker.transactions.parts import Parts, Unfit, parts
+from weaklink.checker.transactions.parts import Parts, parts
 from weaklink.harness import history as reading
 from weaklink.harness.history import History, encode
 from weaklink.harness.readers.foreign import load
