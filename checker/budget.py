@@ -125,66 +125,45 @@ def advised(result: Result, time: str, memory: str) -> Result:
 
 
 class _Compiling(threading.local):
-    """The processor time that this thread has spent on compiling kernels; `tell` hears when that
-    begins (true) and ends."""
+    """The processor time that this thread has spent on getting machine code."""
 
     def __init__(self) -> None:
-        self._spent = 0
         self.tell: Callable[[bool], object] = bool  # which does nothing
-        self._depth = 0  # a kernel's compiling compiles those that it calls
-        self._begun = 0
+        self.depth = 0  # we may wait for several workers that compile
+        self.before = 0  # ns, without the present time
+        self.begun = 0
 
     @property
     def spent(self) -> Nanos:
-        """How long kernels have been compiled so far, in ns."""
-        return self._spent + (time.thread_time_ns() - self._begun if self._depth else 0)
-
-    def begin(self) -> None:
-        """A kernel is about to be compiled."""
-        self._depth += 1
-        if self._depth == 1:
-            self._begun = time.thread_time_ns()
-            self.tell(True)
-
-    def end(self) -> None:
-        """A kernel has been compiled."""
-        self._depth -= 1
-        if self._depth == 0:
-            self._spent += time.thread_time_ns() - self._begun
-            self.tell(False)
+        """How long that has taken so far, in ns."""
+        return self.before + (time.thread_time_ns() - self.begun if self.depth else 0)
 
 
 _compiling = _Compiling()
 
 
 @contextmanager
-def compiling() -> Iterator[None]:
-    """What is done within counts as no processor time: it is waiting for a kernel."""
-    _compiling.begin()
+def compiling(*, is_long: bool = True) -> Iterator[None]:
+    """The block gets machine code, so its time counts against no budget. If it `is_long`, whoever
+    asked with `tell_compiling` is told."""
+    now = _compiling
+    now.before, now.begun = now.spent, time.thread_time_ns()
+    now.depth += 1
+    if is_long and now.depth == 1:
+        now.tell(True)
     try:
         yield
     finally:
-        _compiling.end()
+        now.before, now.begun = now.spent, time.thread_time_ns()
+        now.depth -= 1
+        if is_long and now.depth == 0:
+            now.tell(False)
 
 
 def tell_compiling(tell: Callable[[bool], object]) -> None:
     """Have `tell` called with true when kernels begin to be compiled, which may take half a minute
     on a slow machine, and with false when that is over."""
     _compiling.tell = tell
-
-
-def leave_out_compiling() -> None:
-    """From now on what Numba compiles, at the first use of a kernel, is no time of any budget."""
-    from numba.core import event
-
-    class Listener(event.Listener):
-        def on_start(self, event: object) -> None:
-            _compiling.begin()
-
-        def on_end(self, event: object) -> None:
-            _compiling.end()
-
-    event.register("numba:compile", Listener())  # type: ignore[no-untyped-call]
 
 
 def explaining(budget: Budget) -> Budget:

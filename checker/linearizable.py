@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, explaining
+from weaklink.checker.compiled import may_pay
 from weaklink.checker.decide.decide import KeyVerdict
 from weaklink.checker.decide.rounds import Reached, Rounds, deciding
 from weaklink.checker.encode.encode import Unfit, encode
@@ -19,7 +20,6 @@ from weaklink.checker.encode.tasks import Encoded, Task
 from weaklink.checker.explain.explain import explain
 from weaklink.checker.explain.words.operations import say_at
 from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
-from weaklink.checker.search.kernel_choice import is_loaded
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
@@ -143,7 +143,7 @@ class _Judged:
             if watch:
                 watch(len(self.verdicts), count)
 
-        if count > 1 and is_loaded("dive"):
+        if count > 1 and may_pay(0):
             from weaklink.checker.kernels.keys import decide_together
 
             decide_together(self._model, tasks, report, budget)

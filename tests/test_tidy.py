@@ -69,6 +69,7 @@ def is_edge(path: Path) -> bool:
     relative = path.relative_to(ROOT)
     if relative.parts[0] == "checker" and relative.name in (
         "budget.py",
+        "compiled.py",
         "processes.py",
         "workers.py",
         "watcher.py",

@@ -13,7 +13,6 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
-from importlib import import_module
 from pathlib import Path
 from statistics import median
 from typing import TypeVar
@@ -26,6 +25,7 @@ from msgspec.structs import replace
 
 from checking.row import ETCD, Row
 from weaklink import MODELS, check
+from weaklink.checker import compiled
 from weaklink.harness.contracts.checker import INVALID, Result
 from weaklink.harness.history import History, dump_jsonl
 from weaklink.harness.op import Op
@@ -61,12 +61,9 @@ class Measured(Struct, frozen=True):
 
 @cache
 def load_kernels() -> None:
-    """Have the kernels loaded (and compiled, where they never were) by histories that are long
-    enough for them: that is no part of any row, and the processes of the rows have it from here."""
-    for name in ("sort", "unique", "number", "dive"):
-        import_module(
-            f"weaklink.checker.kernels.{name}"
-        )  # from now on they are used however little there is
+    """Have the kernels of registers loaded, or compiled where they never were. That is no part of
+    any row, and the processes of the rows have them from here. They use machine code throughout."""
+    compiled.MODE = "always"
     for values in (5, None):
         check(generate(Shape(ops=6_000, clients=3, values=values)).history(), MODELS["register"]())
 
@@ -314,7 +311,7 @@ def _python(*words: str, cache: Path | None = None) -> str:
     environment = dict(os.environ)
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     if cache is not None:
-        environment["NUMBA_CACHE_DIR"] = str(cache)
+        environment |= {"NUMBA_CACHE_DIR": str(cache), "WEAKLINK_COMPILE": "always"}
     done = subprocess.run(
         [sys.executable, *words], capture_output=True, text=True, check=True, env=environment
     )

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import Task, Tasks, columns
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
@@ -17,7 +18,6 @@ from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
 from weaklink.checker.search.common import Decision, Meter, Progress, Scan, Search
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
-from weaklink.checker.search.kernel_choice import is_worth
 
 if TYPE_CHECKING:
     from weaklink.checker.kernels.steps import Steps
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 NAME = "frontier kernel"
 
 FEW = 12  # tasks, for which Python is sooner done than the kernel is called
-LONG = 10_000  # tasks that the searches in Python do while the kernel is loaded
+WORK = 40  # microseconds that the searches in Python take for an easy task
 ALONE = 256  # slices of the kernel, after which another search competes with it
 SELDOM = 4
 SOON = 16  # slices of both searches, after which the kernel is asked
@@ -74,8 +74,10 @@ def _search(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Dec
     if type(model) in PUTS:
         verdict = yield from _of_puts(model, tasks, meter, progress)
         return verdict
-    if len(tasks) >= FEW and is_worth("dive", len(tasks), LONG):
-        steps = laid_out(model, tasks, soon=True)
+    if len(tasks) >= FEW and may_pay(WORK * len(tasks)):
+        from weaklink.checker.kernels.dive import dive
+
+        steps = laid_out(model, tasks, soon=True) if pays(dive, WORK * len(tasks)) else None
         if steps is not None:
             kernel = compiled(model, tasks, steps, meter, progress)
             for _ in range(ALONE):

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 from msgspec import UNSET
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode import kinds
 from weaklink.checker.encode.kinds import Coded, Keys, Objects
 from weaklink.checker.encode.tasks import Encoded, Event, Tasks, in_turn
@@ -42,7 +43,9 @@ def by_columns(history: History, model: Model, split: str | None, early: int = 0
         names, meaning = _meaning(source, model)
         columns = ops.process, ops.which, ops.partner, ops.kinds.rows
         log = sort.InternedLines(*[np.frombuffer(column, np.int64) for column in columns])
-        grouped = sort.sort_interned(log, meaning, names.get("cas", -2), whose, bool(split))
+        grouped = machine_code(sort.sort_interned)(
+            log, meaning, names.get("cas", -2), whose, bool(split)
+        )
     else:
         sheet = sheet_of(history)
         if sheet is None:
@@ -56,7 +59,7 @@ def by_columns(history: History, model: Model, split: str | None, early: int = 0
             order, sheet.process, sheet.type, sheet.f, sheet.a, sheet.b, sheet.error, sheet.key,
             sheet.seen_a, sheet.seen_b, sheet.partner,
         )  # fmt: skip
-        grouped = sort.sort(lines, meaning, names.get("cas", -2), whose, bool(split))
+        grouped = machine_code(sort.sort)(lines, meaning, names.get("cas", -2), whose, bool(split))
     operations, oks, _, _, count = grouped.counts.tolist()
     if count < 0:
         return None

@@ -9,13 +9,13 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker import wording
+from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import FOREVER, LOST, Encoded, Event, Tasks, in_turn
 from weaklink.checker.model import DIFFERED, READS, UNKNOWN, Head, Model, freeze, tag, unfit
-from weaklink.checker.search.kernel_choice import is_worth
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 
-ENOUGH = 60_000  # lines of histories that Python encodes while the kernel is loaded
+WORK = 6  # microseconds that Python takes to encode a line
 
 
 class Unfit(Exception):
@@ -26,7 +26,7 @@ def encode(history: History, model: Model, split: str | None, early: int = 0) ->
     """The history's operations as tasks, one list a key; reads as if they had been called `early`
     ns before they were. Raises Unfit where the model does not know an operation."""
     try:
-        if is_worth("sort", len(history.ops), ENOUGH):
+        if may_pay(WORK * len(history.ops)) and _is_for_kernel(len(history.ops)):
             from weaklink.checker.encode.by_columns import by_columns
 
             encoded = by_columns(history, model, split, early)
@@ -35,6 +35,12 @@ def encode(history: History, model: Model, split: str | None, early: int = 0) ->
         return _meaningful(model, one_by_one(history, model, split, early))
     except RecursionError:
         raise Unfit("a value in it is nested too deeply") from None
+
+
+def _is_for_kernel(lines: int) -> bool:
+    from weaklink.checker.kernels.sort import sort, sort_interned
+
+    return any(pays(kernel, WORK * lines) for kernel in (sort_interned, sort))
 
 
 def one_by_one(history: History, model: Model, split: str | None, early: int = 0) -> Encoded:

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.compiled import machine_code, pays
 from weaklink.checker.encode.tasks import (
     CAS,
     NEVER,
@@ -23,10 +24,9 @@ from weaklink.checker.encode.tasks import (
 )
 from weaklink.checker.model import UNKNOWN, Head, Model, same, tag
 from weaklink.checker.models.register import CasRegister, Register
-from weaklink.checker.search.kernel_choice import is_worth
 
 INITIAL = 0  # the number of the initial value
-ENOUGH = 20_000  # classes that Python numbers while the kernel is loaded
+WORK = 5  # microseconds that Python takes to number a class
 
 
 class Numbers(Struct, frozen=True):
@@ -121,7 +121,7 @@ def numbers_of(model: Model, tasks: Tasks) -> Numbers:
     initial, classes = model.initial()[0], tasks.classes
     if tasks.numbers is None or tasks.numbers[0] != tag(initial):
         coded = None
-        if not isinstance(classes, (list, tuple)) and is_worth("number", len(classes), ENOUGH):
+        if not isinstance(classes, (list, tuple)):
             coded = _coded_numbers(initial, classes)
         tasks.numbers = tag(initial), coded or _numbers(initial, classes)
     numbers: Numbers = tasks.numbers[1]
@@ -137,13 +137,13 @@ def _coded_numbers(initial: Any, classes: Any) -> Numbers | None:
     from weaklink.checker.kernels.number import COUNT, NAMES, TWICE, WRITTEN, number
 
     code = classes.code(initial) if isinstance(classes, Coded) else None
-    if code is None:
+    if code is None or not pays(number, WORK * len(classes)):
         return None
     size = len(classes)
     rows, counts = np.empty((3, size), np.int64), np.empty(3, np.int64)
     codes, spots = np.empty(3 * size + 2, np.int64), np.empty(4 << size.bit_length(), np.int32)
     names = classes.places(*NAMES)
-    if not number(classes.columns, names, code, rows, codes, spots, counts):
+    if not machine_code(number)(classes.columns, names, code, rows, codes, spots, counts):
         return None
     kind, old, new = rows
     return Numbers(kind, old, new, int(counts[COUNT]), int(counts[WRITTEN]), not counts[TWICE])

@@ -6,6 +6,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any, NamedTuple
 
+from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import Task, columns, known_at
 from weaklink.checker.exact import lifetimes
 from weaklink.checker.exact.lifetimes import (
@@ -22,7 +23,6 @@ from weaklink.checker.exact.lifetimes import (
 from weaklink.checker.exact.unique_values import UNDECIDED
 from weaklink.checker.model import Model
 from weaklink.checker.search.common import finished
-from weaklink.checker.search.kernel_choice import is_worth
 
 # Takes without an answer: each may have taken one value, nobody knows which.
 
@@ -158,7 +158,7 @@ class Settle:
 
 
 FEW = 250  # lives that are sooner judged in plain Python
-ENOUGH = 1_000  # that Python judges while the kernels are loaded
+WORK = 400  # microseconds that Python takes for a life
 SMALL = 60  # lives of a contradiction, of which it is worth trying to do without some
 
 Look = Callable[[int, Given | None], Contradiction | None]  # at a prefix, given who has a wild take
@@ -238,7 +238,11 @@ class Monitor:
         rules, values = self.rules, box.values
         size, few = len(values) + len(box.empties), self._few
         if few is None:
-            few = FEW if size > FEW and is_worth("monitor", size, ENOUGH) else size
+            few = size
+            if size > FEW and may_pay(WORK * size):
+                from weaklink.checker.kernels.monitor import narrow, stuck
+
+                few = FEW if any(pays(kernel, WORK * size) for kernel in (narrow, stuck)) else size
         if size <= few:
             return lambda end, given: rules.few(
                 values,

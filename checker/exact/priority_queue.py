@@ -36,6 +36,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Empty, Life, chain
 from weaklink.checker.models.queue import order
 
@@ -139,7 +140,7 @@ def many(known: Lives, empties: Any, end: int) -> Contradiction | None:
     _, call, ret = map(np.ascontiguousarray, empties)  # else the kernel is compiled twice
     known = known.only(np.argsort(known.group, kind="stable"))
     inside, leaving, out = known.inside.copy(), known.leaving.copy(), known.out.copy()
-    bad = int(narrow(known.group, inside, leaving, out, call, ret, end + 1))
+    bad = int(machine_code(narrow)(known.group, inside, leaving, out, call, ret, end + 1))
     if bad < 0:
         return None
     narrowed = known._replace(inside=inside, leaving=leaving, out=out)

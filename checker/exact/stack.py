@@ -31,6 +31,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Empty, Life, chain
 
 if TYPE_CHECKING:
@@ -81,7 +82,9 @@ def many(known: Lives, empties: Any, end: int) -> Contradiction | None:
     sure = known.only(known.inside < known.leaving)
     by_leaving = np.argsort(sure.leaving, kind="stable")
     left = np.ones(len(sure.value), np.bool_)
-    low, high = stuck(sure.put, sure.inside, sure.leaving, sure.out, by_leaving, end + 1, left)
+    low, high = machine_code(stuck)(
+        sure.put, sure.inside, sure.leaving, sure.out, by_leaving, end + 1, left
+    )
     if low >= 0:
         sure = sure.only(left)
         return Contradiction(ORDER, [sure.at(i) for i in chain_of(sure, low + 1, high - 1)])

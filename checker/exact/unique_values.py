@@ -29,6 +29,7 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import (
     CAS,
     FOREVER,
@@ -42,7 +43,6 @@ from weaklink.checker.encode.tasks import (
 )
 from weaklink.checker.encode.values import INITIAL, Values, prepare
 from weaklink.checker.exact.refused_cas import Block, Epoch, Lives, Refusal, place
-from weaklink.checker.search.kernel_choice import is_worth
 
 PHANTOM = "phantom"
 IMPOSSIBLE = "impossible refusal"
@@ -55,7 +55,7 @@ KEPT = "refused though its value was there"
 UNDECIDED = -1  # where `first_violation` found nothing, but could not place all that was refused
 
 FEW = 100  # tasks, for which Python is sooner done than NumPy
-ENOUGH = 30_000  # tasks that Python judges while the kernel is loaded
+WORK = 13  # microseconds that Python takes for a task
 SPARSE = 8  # ranks for each task at most that the kernel has room for
 
 
@@ -131,8 +131,11 @@ def _prefixes(values: Values) -> Prefixes:
     """By the kernel, where it is sooner done: it has to be loaded once, which takes longer than
     Python takes for thousands of tasks."""
     size = len(values.tasks)
-    if size >= FEW and is_worth("unique", size, ENOUGH) and _is_dense(values):
-        return _by_kernel(values)
+    if size >= FEW and may_pay(WORK * size):
+        from weaklink.checker.kernels.unique import judge
+
+        if pays(judge, WORK * size) and _is_dense(values):
+            return _by_kernel(values)
     return PlainPrefixes(values)
 
 

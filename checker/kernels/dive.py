@@ -36,9 +36,8 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 import numpy as np
-from numba.cpython.unsafe.numbers import trailing_zeros
 
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part, inline_part
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.kernels.rows import ONE, count
 from weaklink.checker.kernels.run import Mark, open_at
 from weaklink.checker.kernels.steps import MUST
@@ -55,7 +54,6 @@ FEW_STATES = 16  # of each of which it is kept what it fits: of more that is soo
 SLICE = 20_000  # choices looked at between two times that a search can be stopped
 BACK = 16
 NONE, _ALL = np.uint64(0), np.uint64(0xFFFFFFFFFFFFFFFF)
-first_bit: Any = trailing_zeros  # the place of the lowest bit that is set
 _GOLDEN, _MIX = np.uint64(0x9E3779B97F4A7C15), np.uint64(0xBF58476D1CE4E5B9)
 _HALF, _HIGH = np.uint64(32), np.uint64(40)
 
@@ -121,7 +119,7 @@ class Dive:
 
     def go(self) -> int:
         """Go on for a slice: DONE, LOST, STOPPED or DEAD."""
-        return int(dive(SLICE, PATIENCE, self._key, self._state))
+        return int(machine_code(dive)(SLICE, PATIENCE, self._key, self._state))
 
     @property
     def step(self) -> int:
@@ -172,13 +170,16 @@ class Dive:
         return Mark(k, np.array([state], np.int32), bits, True)
 
 
-@bare_part
 def begin(now):  # type: ignore[no-untyped-def]
     """Let a dive over another key begin."""
     now.at[:], now.bits[:], now.held[:], now.its[:], now.of[:], now.seen[:] = 0, 0, 0, 0, 0, 0
 
 
-@bare_part
+def first_bit(bits):  # type: ignore[no-untyped-def]
+    """The place of the lowest bit that is set."""
+    return count(~bits & (bits - ONE))
+
+
 def _is_new(seen, k, state, put, settled):  # type: ignore[no-untyped-def]
     """Whether no choice was made here before, as far as is remembered; now one is."""
     place = np.uint64(k + 1) | np.uint64(state) << _HIGH
@@ -189,7 +190,6 @@ def _is_new(seen, k, state, put, settled):  # type: ignore[no-untyped-def]
     return is_new
 
 
-@bare_part
 def _match(key, masks):  # type: ignore[no-untyped-def]
     """Fill in what fits what."""
     for c in range(len(key.kinds)):
@@ -199,7 +199,6 @@ def _match(key, masks):  # type: ignore[no-untyped-def]
             masks[c, s] = _ALL if is_fit else NONE
 
 
-@inline_part
 def _hold(key, now, slot, task):  # type: ignore[no-untyped-def]
     """Give a bit to a task."""
     c = key.class_of[task]
@@ -215,7 +214,6 @@ def _hold(key, now, slot, task):  # type: ignore[no-untyped-def]
             now.fits[s] = now.fits[s] & ~bit | now.masks[c, s] & bit
 
 
-@inline_part
 def _fitting(key, now, state, tasks):  # type: ignore[no-untyped-def]
     """Of some tasks, given by their bits, the observers that a state satisfies, the blind ones that
     lead to it, and the updates that it allows."""
@@ -232,7 +230,6 @@ def _fitting(key, now, state, tasks):  # type: ignore[no-untyped-def]
     return fitting
 
 
-@inline_part
 def _best(key, now, state, left, settled, tried, its_slot):  # type: ignore[no-untyped-def]
     """The slot of the task to linearize next, of those that are `left` and were not tried, and 64
     times what it is worth; -1 where none is of use (R4). Of one class the first that returns is as
@@ -264,7 +261,6 @@ def _best(key, now, state, left, settled, tried, its_slot):  # type: ignore[no-u
     return best
 
 
-@bare_part
 def go_on(limit, patience, key, now):  # type: ignore[no-untyped-def]
     """Go on from where `now` says, looking at no more than `limit` choices; how it ends: DONE,
     STOPPED, LOST after `patience` choices without getting further than ever before, or DEAD at the
@@ -350,7 +346,6 @@ def go_on(limit, patience, key, now):  # type: ignore[no-untyped-def]
     return end
 
 
-@bare_kernel
 def dive(limit, patience, key, now):  # type: ignore[no-untyped-def]
     """Call `go_on` from Python."""
     return go_on(limit, patience, key, now)

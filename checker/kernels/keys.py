@@ -8,11 +8,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from weaklink.checker.compiled import machine_code, pays
 from weaklink.checker.decide.decide import FEW, NAME, KeyVerdict
 from weaklink.checker.encode.kinds import OF_NOBODY, Coded, Keys
 from weaklink.checker.encode.tasks import Tasks
 from weaklink.checker.kernels import number, texts
-from weaklink.checker.kernels.compiled import bare_part, kernel, part
 from weaklink.checker.kernels.dive import (
     BITS,
     CHOICES,
@@ -71,7 +71,6 @@ class Work(NamedTuple):
     dive: Any
 
 
-@bare_part
 def _most(bounds, start, end):  # type: ignore[no-untyped-def]
     """How many of something the key has that has most of them."""
     most = np.int64(1)
@@ -80,7 +79,6 @@ def _most(bounds, start, end):  # type: ignore[no-untyped-def]
     return most
 
 
-@part
 def _work(size, events, width):  # type: ignore[no-untyped-def]
     """Room for keys of so many tasks, events and classes."""
     rows = min(MOST_CLASSES**2 // width, 4 * width + 16)
@@ -121,7 +119,6 @@ def _work(size, events, width):  # type: ignore[no-untyped-def]
     )
 
 
-@bare_part
 def _states(classes, means, bounds, work):  # type: ignore[no-untyped-def]
     """Fill in the states of a key; how many there are, or FULL."""
     n = classes.shape[1]
@@ -139,7 +136,6 @@ def _states(classes, means, bounds, work):  # type: ignore[no-untyped-def]
     return states
 
 
-@kernel
 def decide_keys(tasks, start, end, means, outcomes):  # type: ignore[no-untyped-def]
     """Dive for a slice over each key from `start` to `end` of `tasks`, a Sorted. Fill in
     `outcomes`, (3, keys), int64: how that ended and, where there is no order, the rank of the
@@ -190,13 +186,13 @@ def decide_together(
     if not isinstance(keys, Keys) or keys.starts[-1] < FEW:
         return
     means = _operations(model, keys.classes)
-    if means is None:
+    if means is None or not pays(decide_keys, 100 * len(keys)):
         return
     for start, end in _parts(keys.starts):
         if budget.expired():
             return
         outcomes = np.empty((3, end - start), np.int64)
-        decide_keys(keys.columns, start, end, means, outcomes)
+        machine_code(decide_keys)(keys.columns, start, end, means, outcomes)
         for place, (how, rank, at) in enumerate(zip(*outcomes.tolist(), strict=True), start):
             if how == DONE:
                 report(place, _VALID)

@@ -7,7 +7,6 @@ import numpy as np
 
 from weaklink.checker.encode.kinds import A, B, C, D, F
 from weaklink.checker.encode.tasks import CAS, NEVER, NOTHING, READ, REFUSED, WRITE
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
 from weaklink.harness.columns import ABSENT
 
 NAMES = ("read", "write", "cas", "refused")
@@ -16,7 +15,6 @@ _ABSENT = ABSENT
 _GOLDEN, _SHIFT = np.uint64(0x9E3779B97F4A7C15), np.uint64(32)
 
 
-@bare_part
 def _number(code, codes, spots):  # type: ignore[no-untyped-def]
     """The number of a value, the next one where it is new; codes[0] is how many there are."""
     h = np.uint64(code) * _GOLDEN
@@ -31,7 +29,6 @@ def _number(code, codes, spots):  # type: ignore[no-untyped-def]
     return np.int64(spots[i] - 1)
 
 
-@bare_part
 def fill_numbers(classes, names, initial, rows, codes, spots, counts):  # type: ignore[no-untyped-def]
     """Fill in what Numbers has, its rows in `rows`, (3, n), of one key's classes as Coded has them.
     `names` are the places of NAMES. `codes`, (3 n + 2,), is room for the values, `spots` for a hash
@@ -67,7 +64,6 @@ def fill_numbers(classes, names, initial, rows, codes, spots, counts):  # type: 
     return True
 
 
-@bare_kernel
 def number(classes, names, initial, rows, codes, spots, counts):  # type: ignore[no-untyped-def]
     """Call `fill_numbers` from Python."""
     return fill_numbers(classes, names, initial, rows, codes, spots, counts)

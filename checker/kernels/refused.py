@@ -27,10 +27,10 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode.tasks import CAS, FOREVER, REFUSED
 from weaklink.checker.encode.values import Values
 from weaklink.checker.kernels import unique
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part, inline_part
 from weaklink.checker.kernels.unique import NONE, SURE, UNSURE, Columns, till
 
 MOST = 2000  # configurations at a time
@@ -63,7 +63,7 @@ class KernelPrefixes:
 
     def violated(self, end: int) -> int | None:
         """See checker.exact.unique_values.Prefixes."""
-        length = int(unique.judge(self._columns, end, self._room))
+        length = int(machine_code(unique.judge)(self._columns, end, self._room))
         if length < 0:
             return -1 - length
         if not self._values.refused:
@@ -71,9 +71,9 @@ class KernelPrefixes:
         if self._search is None:
             self._search = search(self._values.count, self._ranks)
         work = self._search
-        if not prepare(self._columns, end, self._room, length, work.events):
+        if not machine_code(prepare)(self._columns, end, self._room, length, work.events):
             return FOREVER
-        stuck = int(sweep(self._columns, self._room, *work))
+        stuck = int(machine_code(sweep)(self._columns, self._room, *work))
         if stuck == GAVE_UP:
             return None
         return FOREVER if stuck < 0 else end
@@ -142,7 +142,6 @@ def _front() -> Front:
     return Front(*[np.empty(shape, np.int64) for shape in [*5 * [(MOST,)], (MOST, SPENT)]])
 
 
-@bare_part
 def _fill_late(room, length, late):  # type: ignore[no-untyped-def]
     """Fill in `late` of Events."""
     late[:] = -1
@@ -154,7 +153,6 @@ def _fill_late(room, length, late):  # type: ignore[no-untyped-def]
         late[now] = max(late[now], late[now - 1])
 
 
-@bare_kernel
 def prepare(tasks, until, room, length, events):  # type: ignore[no-untyped-def]
     """Make the events; whether there is a refusal that not every order of the blocks allows."""
     call, ret, kind, old, new = tasks.call, tasks.ret, tasks.kind, tasks.old, tasks.new
@@ -211,7 +209,6 @@ def prepare(tasks, until, room, length, events):  # type: ignore[no-untyped-def]
     return count > 0
 
 
-@bare_part
 def _may_come(value, call, room):  # type: ignore[no-untyped-def]
     """Note a value that may have been written, by what was called then, as a block of its own."""
     room.after[value] = room.before[value] = -1
@@ -221,7 +218,6 @@ def _may_come(value, call, room):  # type: ignore[no-untyped-def]
     room.earliest[value] = room.end[value] = call
 
 
-@bare_part
 def _is_elsewhere(value, start, end, late, room):  # type: ignore[no-untyped-def]
     """Whether in every order another value is there at some moment between two ranks. The next one
     of the chain has to come by then, or a block that comes after this one; or another block is seen
@@ -237,7 +233,6 @@ def _is_elsewhere(value, start, end, late, room):  # type: ignore[no-untyped-def
     return zone[end + 1] > start or late[end] > first
 
 
-@bare_part
 def _span(start, end, asked, spans, count):  # type: ignore[no-untyped-def]
     """Note two cuts in turn, if a refusal that was called before the second one returns after the
     first: how many numbers there are then."""
@@ -250,7 +245,6 @@ def _span(start, end, asked, spans, count):  # type: ignore[no-untyped-def]
     return count + 2
 
 
-@bare_part
 def _is_spent(front, row, block):  # type: ignore[no-untyped-def]
     for k in range(front.count[row]):
         if front.spent[row, k] == block:
@@ -258,13 +252,11 @@ def _is_spent(front, row, block):  # type: ignore[no-untyped-def]
     return False
 
 
-@bare_part
 def _is_plain(block, now, room, events):  # type: ignore[no-untyped-def]
     is_told = events.called[block] >= now or events.tail[block] >= 0
     return room.sure[block] == UNSURE and not is_told
 
 
-@bare_part
 def _covers(front, a, b, now, room, events):  # type: ignore[no-untyped-def]
     """Whether row b is superfluous beside row a."""
     value, other = front.value[a], front.value[b]
@@ -296,7 +288,6 @@ def _covers(front, a, b, now, room, events):  # type: ignore[no-untyped-def]
     return is_free and front.begun[a] >= front.begun[b]
 
 
-@bare_part
 def _move(front, row, to):  # type: ignore[no-untyped-def]
     """Copy one row to another place."""
     front.value[to], front.since[to] = front.value[row], front.since[row]
@@ -306,7 +297,6 @@ def _move(front, row, to):  # type: ignore[no-untyped-def]
         front.spent[to, k] = front.spent[row, k]
 
 
-@bare_part
 def _insert(old, row, value, how, after, n, now, room, events):  # type: ignore[no-untyped-def]
     """Put what row `row` becomes into `after`, which has n rows; how many it has then, -1 where
     there is no room."""
@@ -346,7 +336,6 @@ def _insert(old, row, value, how, after, n, now, room, events):  # type: ignore[
     return left + 1
 
 
-@bare_part
 def _start(front, row, value, now, room, calls, ways):  # type: ignore[no-untyped-def]
     """What a row becomes where a value must have come by now; how many ways there are."""
     n = np.int64(0)
@@ -366,14 +355,12 @@ def _start(front, row, value, now, room, calls, ways):  # type: ignore[no-untype
     return n
 
 
-@bare_part
 def _way(ways, n, value, how):  # type: ignore[no-untyped-def]
     """Add a way on which a row can go on; how many there are then."""
     ways.value[n], ways.how[n] = value, how
     return n + 1
 
 
-@bare_part
 def _refuse(front, row, now, room, events, calls, ways):  # type: ignore[no-untyped-def]
     """What a row becomes where the value that is there must be gone by now."""
     n = np.int64(0)
@@ -413,14 +400,12 @@ def _refuse(front, row, now, room, events, calls, ways):  # type: ignore[no-unty
     return n
 
 
-@bare_part
 def _unlink(value, events):  # type: ignore[no-untyped-def]
     """Take a block from the list."""
     left, right = events.left[value], events.right[value]
     events.right[left], events.left[right] = right, left
 
 
-@bare_part
 def _moves(front, row, event, which, called, room):  # type: ignore[no-untyped-def]
     """Whether a row becomes another one at an event."""
     here = front.value[row]
@@ -432,7 +417,6 @@ def _moves(front, row, event, which, called, room):  # type: ignore[no-untyped-d
     return room.start[block] == room.latest[which] and not _is_spent(front, row, block)
 
 
-@bare_part
 def _come(block, events):  # type: ignore[no-untyped-def]
     """Put a block at the end of the list."""
     left, right = events.left, events.right
@@ -442,7 +426,6 @@ def _come(block, events):  # type: ignore[no-untyped-def]
     left[last] = block
 
 
-@bare_part
 def _leap(start, cut, front, rows, after, room, events):  # type: ignore[no-untyped-def]
     """Go on at a cut, from an earlier one: how many rows `after` has, -1 where that is too much."""
     for now in range(start + 1, cut):
@@ -455,7 +438,6 @@ def _leap(start, cut, front, rows, after, room, events):  # type: ignore[no-unty
     return n
 
 
-@bare_part
 def _is_moved(event, which, tasks, front, rows, room):  # type: ignore[no-untyped-def]
     """Whether some row becomes another one at an event."""
     value, called = which, -1
@@ -468,7 +450,6 @@ def _is_moved(event, which, tasks, front, rows, room):  # type: ignore[no-untype
     return False
 
 
-@inline_part
 def _move_on(event, which, now, tasks, room, events, front, rows, after, ways):  # type: ignore[no-untyped-def]
     """Put what the rows become into `after`; how many it has then, -1 where that is too much."""
     calls = tasks.call
@@ -490,7 +471,6 @@ def _move_on(event, which, now, tasks, room, events, front, rows, after, ways): 
     return n
 
 
-@bare_kernel
 def sweep(tasks, room, events, front, after, ways):  # type: ignore[no-untyped-def]
     """The return at which no configuration is left; -1 where there is an order, -2 where there were
     too many configurations."""

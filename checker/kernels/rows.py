@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
+from weaklink.checker.compiled import machine_code
 
 ONE = np.uint64(1)
 _GONE = np.uint64(0xFFFFFFFFFFFFFFFF)
@@ -59,30 +59,26 @@ def more_room(old: Rows, rows: int, used: int, turn: int) -> Rows:
     """Copy the rows to a set with room for `rows`; `used` of them were put in in this turn."""
     larger = room(rows, old.bits.shape[1] // 3)
     larger.words[: len(old.words)] = old.words
-    chain(larger.words, larger.heads, used, turn)
+    machine_code(chain)(larger.words, larger.heads, used, turn)
     return larger
 
 
-@bare_part
 def is_gone(words, j):  # type: ignore[no-untyped-def]
     """Whether a row has been made superfluous."""
     return words[j, words.shape[1] - 2] == _GONE
 
 
-@bare_part
 def state_of(words, j):  # type: ignore[no-untyped-def]
     """The state of a row."""
     return np.int64(words[j, words.shape[1] - 2])
 
 
-@bare_part
 def copy(words, j, to, i):  # type: ignore[no-untyped-def]
     """Copy the words of row j to row i of another set."""
     for w in range(words.shape[1] - 1):
         to[i, w] = words[j, w]
 
 
-@bare_part
 def place_of(words, j, heads):  # type: ignore[no-untyped-def]
     """Where the chain of a row's state and `done` begins."""
     size = words.shape[1]
@@ -94,7 +90,6 @@ def place_of(words, j, heads):  # type: ignore[no-untyped-def]
     return np.int64(h & np.uint64(heads.shape[0] - 1))
 
 
-@bare_part
 def link(words, heads, j, turn):  # type: ignore[no-untyped-def]
     """Put row j at the front of its chain."""
     h = place_of(words, j, heads)
@@ -103,7 +98,6 @@ def link(words, heads, j, turn):  # type: ignore[no-untyped-def]
     heads[h] = (turn << 32) | (j + 1)
 
 
-@bare_part
 def insert(words, heads, n, turn):  # type: ignore[no-untyped-def]
     """Take row n, of which all words but the last are there, into a set that has had n rows this
     turn, unless a row of the set makes it superfluous; those that it makes superfluous are gone. 1
@@ -137,14 +131,12 @@ def insert(words, heads, n, turn):  # type: ignore[no-untyped-def]
     return looked
 
 
-@bare_kernel
 def chain(words, heads, n, turn):  # type: ignore[no-untyped-def]
     """Make the hash table of n rows."""
     for j in range(n):
         link(words, heads, j, turn)
 
 
-@bare_part
 def join(words, heads, n, near, turn):  # type: ignore[no-untyped-def]
     """Join each of n rows with an earlier one of the same state and `done` from which it differs in
     at most `near` bits: what either has good is good, what both have used is used. How many rows
@@ -176,7 +168,6 @@ def join(words, heads, n, near, turn):  # type: ignore[no-untyped-def]
     return left
 
 
-@bare_part
 def count(x):  # type: ignore[no-untyped-def]
     """The number of bits set in a word."""
     x = x - ((x >> ONE) & _FIVES)
@@ -185,7 +176,6 @@ def count(x):  # type: ignore[no-untyped-def]
     return np.int64((x * _ONES) >> _TOP)
 
 
-@bare_part
 def push(heap, n, rank, row):  # type: ignore[no-untyped-def]
     """Put a row into a heap of n entries, the smallest rank first, then the older row."""
     entry = (rank << 32) | row
@@ -196,7 +186,6 @@ def push(heap, n, rank, row):  # type: ignore[no-untyped-def]
     heap[i] = entry
 
 
-@bare_part
 def pop(heap, n):  # type: ignore[no-untyped-def]
     """Take the first row out of a heap of n entries."""
     top, last = heap[0], heap[n - 1]

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 from msgspec import Struct
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.kernels import walk
 from weaklink.checker.kernels.rows import WIDER, more_room, room
 from weaklink.checker.kernels.steps import CROSSING, MUST, Steps, steps_of
@@ -148,7 +149,7 @@ class Walk:
         while True:
             place = self._at, self._key, self._view
             room = *self._sets, self._heap, self._places, self._marks
-            end: int = walk.walk(limit, until, every, most, way, *place, *room)
+            end: int = machine_code(walk.walk)(limit, until, every, most, way, *place, *room)
             if end != FULL or 3 * self.bytes > bytes_:
                 return end
             self._grow()

@@ -9,7 +9,6 @@ import numpy as np
 
 from weaklink.checker.encode.kinds import OF, OF_KEY, OF_PROCESS, OWN, WHO, A, B, C, D, F
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.kernels.compiled import bare_part, kernel, part
 from weaklink.harness.columns import ABSENT, NULL
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, TYPES
 
@@ -99,7 +98,6 @@ class Unsorted(NamedTuple):
     names: Any
 
 
-@bare_part
 def _key(name, keys, names, counts):  # type: ignore[no-untyped-def]
     """The number of a key, which may be a new one."""
     h = np.uint64(name) * _GOLDEN
@@ -115,7 +113,6 @@ def _key(name, keys, names, counts):  # type: ignore[no-untyped-def]
     return k
 
 
-@bare_part
 def _class(f, a, b, c, d, who, k, table):  # type: ignore[no-untyped-def]
     """The class of an operation of key k, which may be a new one."""
     classes, heads = table.classes, table.heads
@@ -145,7 +142,6 @@ def _class(f, a, b, c, d, who, k, table):  # type: ignore[no-untyped-def]
     return x
 
 
-@bare_part
 def _is_odd(meant, a, b, c, d, is_ok):  # type: ignore[no-untyped-def]
     """Whether an operation is called with what it never is, or answered so."""
     echo, texts = meant[2], meant[3]
@@ -159,7 +155,6 @@ def _is_odd(meant, a, b, c, d, is_ok):  # type: ignore[no-untyped-def]
     return not is_null and (a != c or b != d)
 
 
-@bare_part
 def _sort(lines, meaning, cas, whose, is_split, table):  # type: ignore[no-untyped-def]
     """Sort the lines out as they come; false where something is unfit."""
     keys, counts, owner = table.keys, table.counts, table.owner
@@ -222,7 +217,6 @@ def _sort(lines, meaning, cas, whose, is_split, table):  # type: ignore[no-untyp
     return True
 
 
-@bare_part
 def _order_keys(table, place):  # type: ignore[no-untyped-def]
     """Fill in of each key its place in the order of their first lines."""
     owner = table.owner
@@ -237,7 +231,6 @@ def _order_keys(table, place):  # type: ignore[no-untyped-def]
             count += 1
 
 
-@bare_part
 def _by_key(table, grouped):  # type: ignore[no-untyped-def]
     """Put all of one key together."""
     keys, classes, bounds = table.keys, table.classes, grouped.bounds
@@ -264,7 +257,6 @@ def _by_key(table, grouped):  # type: ignore[no-untyped-def]
             grouped.classes[row, to] = classes[c, row]
 
 
-@part
 def _sorted(lines, meaning, cas, whose, is_split):  # type: ignore[no-untyped-def]
     """See `sort`. Of each type there is one piece of memory where that will do: Numba takes half a
     second to compile how another one is had, and the system some time to give what is large."""
@@ -301,7 +293,6 @@ def _sorted(lines, meaning, cas, whose, is_split):  # type: ignore[no-untyped-de
     return Sorted(counts, bounds, call, ret, at, class_of, classes[:, :kinds])
 
 
-@kernel
 def sort(lines, meaning, cas, whose, is_split):  # type: ignore[no-untyped-def]
     """Sort the lines out; `cas` is the number of compare-and-set among the names, `whose` what
     operations are told apart by, too, and with `is_split` each key is by itself. What is unfit is
@@ -309,7 +300,6 @@ def sort(lines, meaning, cas, whose, is_split):  # type: ignore[no-untyped-def]
     return _sorted(lines, meaning, cas, whose, is_split)
 
 
-@kernel
 def sort_interned(log, meaning, cas, whose, is_split):  # type: ignore[no-untyped-def]
     """Sort the lines of a log, as `sort` does those of a sheet."""
     size = len(log.which)

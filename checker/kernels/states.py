@@ -7,9 +7,9 @@ from typing import Any
 
 import numpy as np
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode.tasks import CAS, NEVER, NOTHING, REFUSED, WRITE, Tasks
 from weaklink.checker.encode.values import Numbers, numbers_of
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
 from weaklink.checker.kernels.texts import texts
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE
 from weaklink.checker.models.kv import KvAppend
@@ -48,11 +48,10 @@ def _register(numbers: Numbers, most: int) -> States | None:
     kind, old, new = (
         np.asarray(column, np.int64) for column in (numbers.kind, numbers.old, numbers.new)
     )
-    _fill(kind, old, new, *states)
+    machine_code(_fill)(kind, old, new, *states)
     return states
 
 
-@bare_part
 def fill_register(kind, old, new, states, kinds, landing, table):  # type: ignore[no-untyped-def]
     """Fill in kinds, landings and the table of so many states; a value that is never written is no
     state."""
@@ -73,7 +72,6 @@ def fill_register(kind, old, new, states, kinds, landing, table):  # type: ignor
                 table[s, c] = s if s == old[c] and kind[c] != NEVER else ILLEGAL
 
 
-@bare_kernel
 def _fill(kind, old, new, kinds, landing, table):  # type: ignore[no-untyped-def]
     """Call `fill_register` from Python."""
     fill_register(kind, old, new, table.shape[0], kinds, landing, table)

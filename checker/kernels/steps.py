@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode.tasks import FOREVER, Tasks, columns
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
 from weaklink.checker.model import BLIND, OBSERVER
 from weaklink.checker.search.common import MOST_PAIRS, Scan
 from weaklink.checker.search.state_table import States
@@ -107,13 +107,14 @@ def _laid_out(states: States, call: Any, ret: Any, class_of: Any, last: int, dro
     who = np.empty(last + 1, np.int32)
     marks = np.empty((2, len(call)), np.int8)
     classes = np.empty((3, len(states.kinds)), np.int64)
-    n, steps, wide = _lay_out(call, ret, class_of, *states[:3], drop, room, who, marks, classes)
+    n, steps, wide = machine_code(_lay_out)(
+        call, ret, class_of, *states[:3], drop, room, who, marks, classes
+    )
     kept, own, slot, order = room[:4, :n]
     returns, called = room[4:6, :steps]
     return Layout(kept, own, slot, order, marks[1, :n], returns, called, wide)
 
 
-@bare_part
 def _drop(ret, class_of, kinds, landing, table, is_out, classes):  # type: ignore[no-untyped-def]
     """Leave out updates of unknown outcome that nothing could tell; the proof is that of
     checker.search.common._observable, whose loop this is."""
@@ -152,7 +153,6 @@ def _drop(ret, class_of, kinds, landing, table, is_out, classes):  # type: ignor
                 is_out[i] = True
 
 
-@bare_part
 def lay_out(call, ret, class_of, kinds, landing, table, drop, room, who, marks, classes):  # type: ignore[no-untyped-def]
     """Fill the rows of `room` as Layout has them, and one of `marks`; the others are for the work.
     How many tasks are kept, how many steps there are, and how many bits are needed for those that
@@ -202,7 +202,6 @@ def lay_out(call, ret, class_of, kinds, landing, table, drop, room, who, marks, 
     return n, steps, wide
 
 
-@bare_kernel
 def _lay_out(call, ret, class_of, kinds, landing, table, drop, room, who, marks, classes):  # type: ignore[no-untyped-def]
     """Call `lay_out` from Python."""
     return lay_out(call, ret, class_of, kinds, landing, table, drop, room, who, marks, classes)

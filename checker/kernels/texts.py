@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode.kinds import A, B, C, Coded, D, F, coded_of
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Head
 from weaklink.checker.search.state_table import ILLEGAL, States
 from weaklink.harness.columns import ABSENT, NULL
@@ -73,7 +73,7 @@ def texts(classes: Sequence[Head], most: int) -> States | None:
         states = FULL
         if rows > DARK:
             bounds = np.empty(len(columns.objects) + 1, np.int64)
-            states = int(led(columns.columns, names, chars, bounds, room, *table))
+            states = int(machine_code(led)(columns.columns, names, chars, bounds, room, *table))
         if states != FULL:
             return States(table.kinds, table.landing, table.next[:states])
         if (rows + 1) * count > most:
@@ -81,7 +81,6 @@ def texts(classes: Sequence[Head], most: int) -> States | None:
         rows = min(most // count, 4 * rows)
 
 
-@bare_part
 def find_texts(chars, bounds):  # type: ignore[no-untyped-def]
     """Fill in where each text begins, the last of them being no text."""
     n, last = np.int64(0), len(chars) - 1
@@ -92,14 +91,12 @@ def find_texts(chars, bounds):  # type: ignore[no-untyped-def]
             bounds[n] = place + 1
 
 
-@bare_part
 def _span(bounds, code):  # type: ignore[no-untyped-def]
     """Where a text begins and ends, given by its code."""
     number = _ABSENT - 1 - code
     return bounds[number], bounds[number + 1] - 1
 
 
-@bare_part
 def _tail(chars, start, end):  # type: ignore[no-untyped-def]
     """The last bytes of a text, as many as a number holds, the last one lowest."""
     tail = np.uint64(0)
@@ -108,7 +105,6 @@ def _tail(chars, start, end):  # type: ignore[no-untyped-def]
     return tail
 
 
-@bare_part
 def _is_same(chars, a, b, size):  # type: ignore[no-untyped-def]
     """Whether the same stands at two places."""
     for i in range(size):
@@ -117,7 +113,6 @@ def _is_same(chars, a, b, size):  # type: ignore[no-untyped-def]
     return True
 
 
-@bare_part
 def _spot(chars, room, start, end, tail):  # type: ignore[no-untyped-def]
     """Where a text stands in the hash table, or would."""
     live, spots = room.live, room.spots
@@ -137,7 +132,6 @@ def _spot(chars, room, start, end, tail):  # type: ignore[no-untyped-def]
     return i
 
 
-@bare_part
 def _learn(chars, room, start, end, table, count):  # type: ignore[no-untyped-def]
     """The state of a text that is live, which is `count` if that is new; FULL where there is no
     room."""
@@ -153,7 +147,6 @@ def _learn(chars, room, start, end, table, count):  # type: ignore[no-untyped-de
     return np.int64(room.spots[i] - 1)
 
 
-@bare_part
 def _known(chars, bounds, room, code):  # type: ignore[no-untyped-def]
     """The state of a text, given by its code: DARK where it is not live, -1 where it is no text."""
     if code == _NULL:
@@ -165,7 +158,6 @@ def _known(chars, bounds, room, code):  # type: ignore[no-untyped-def]
     return np.int64(spot - 1) if spot > 0 else np.int64(DARK)
 
 
-@bare_part
 def _asked(classes, names, chars, bounds, room, table):  # type: ignore[no-untyped-def]
     """Have all texts live that an operation can tell from others, and note them; how many states
     there are, or FULL."""
@@ -179,7 +171,8 @@ def _asked(classes, names, chars, bounds, room, table):  # type: ignore[no-untyp
             is_told &= note == _ASKED or classes[D, c] == _ABSENT  # a list is no text
             code, s = classes[row, c], np.int64(-1)
             if is_told and code < _ABSENT:
-                s = _learn(chars, room, *_span(bounds, code), table, count)
+                start, end = _span(bounds, code)
+                s = _learn(chars, room, start, end, table, count)
                 if s == FULL:
                     return np.int64(FULL)
                 count = max(count, s + 1)
@@ -189,7 +182,6 @@ def _asked(classes, names, chars, bounds, room, table):  # type: ignore[no-untyp
     return count
 
 
-@bare_part
 def _appended(classes, names, chars, bounds, room, table, count):  # type: ignore[no-untyped-def]
     """Have all texts live from which appends lead to live ones, and fill in where they do; how many
     states there are, or FULL."""
@@ -217,7 +209,6 @@ def _appended(classes, names, chars, bounds, room, table, count):  # type: ignor
     return count
 
 
-@bare_part
 def _usually(classes, names, chars, bounds, room, kinds, landing):  # type: ignore[no-untyped-def]
     """Fill in the kinds and landings, and note where each class leads from most states."""
     usual = room.notes[_USUAL]
@@ -239,7 +230,6 @@ def _usually(classes, names, chars, bounds, room, kinds, landing):  # type: igno
             usual[c] = _SAME
 
 
-@bare_part
 def fill_texts(classes, names, chars, bounds, room, kinds, landing, table):  # type: ignore[no-untyped-def]
     """Fill in what States has, with as many states as `table` has rows at the most; how many there
     are, or FULL. `chars` are the texts as Objects have them, `bounds` where each begins, `names`
@@ -271,7 +261,6 @@ def fill_texts(classes, names, chars, bounds, room, kinds, landing, table):  # t
     return count
 
 
-@bare_kernel
 def led(classes, names, chars, bounds, room, kinds, landing, table):  # type: ignore[no-untyped-def]
     """Call `fill_texts` from Python, with room for `bounds`."""
     find_texts(chars, bounds)

@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from weaklink.checker.encode.tasks import CAS, FOREVER, NEVER, READ, REFUSED
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
 
 NONE, SURE, UNSURE = 0, 1, 2  # whether a value was written: by what certainly happened, or may have
 
@@ -53,7 +52,6 @@ def room(values: int, ranks: int) -> Room:
     return Room(*[np.empty(size, np.int64) for size in [*11 * [values], ranks + 2]])
 
 
-@bare_part
 def till(ranks, until):  # type: ignore[no-untyped-def]
     """How many of the ranks, which are in order, are not after `until`."""
     low, high = 0, len(ranks)
@@ -66,13 +64,11 @@ def till(ranks, until):  # type: ignore[no-untyped-def]
     return low
 
 
-@bare_part
 def _answered(tasks, call, until):  # type: ignore[no-untyped-def]
     """When that returned which was called at this rank; `until` where it had not by then."""
     return min(tasks.ret[till(tasks.call, call) - 1], until)
 
 
-@bare_kernel
 def judge(tasks, until, room):  # type: ignore[no-untyped-def]
     """Whether the prefix up to rank `until` has an order, apart from what was refused without
     saying why. Where it has, `room` is filled, and the result is the length of `room.chain`. Else
@@ -129,7 +125,6 @@ def judge(tasks, until, room):  # type: ignore[no-untyped-def]
     return length if end == FOREVER else -1 - end
 
 
-@bare_part
 def _walk(tasks, until, room, chained):  # type: ignore[no-untyped-def]
     """Go along the blocks: the length of all chains; as `judge` where one is not in order inside,
     or not all that is chained is in a block."""
@@ -157,7 +152,6 @@ def _walk(tasks, until, room, chained):  # type: ignore[no-untyped-def]
     return length if length - blocks == chained else -1 - until
 
 
-@bare_part
 def _between(tasks, until, room, length):  # type: ignore[no-untyped-def]
     """By when two blocks are each before the other, FOREVER where none are: see the twin's part
     4. Of both, what was called last has returned by then."""

@@ -24,7 +24,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from weaklink.checker.kernels.compiled import bare_kernel, bare_part
 from weaklink.checker.kernels.rows import (
     ONE,
     copy,
@@ -95,7 +94,6 @@ class Open(NamedTuple):
     counts: Any
 
 
-@bare_part
 def _open(task, at, key, masks, slots, groups, names):  # type: ignore[no-untyped-def]
     """Put a task among those that are open, in groups of one class by return, those that never
     return last: the first of a group that is not used yet is R2's candidate. Crossing tasks are
@@ -134,7 +132,6 @@ def _open(task, at, key, masks, slots, groups, names):  # type: ignore[no-untype
     slots[i, 0] = slot
 
 
-@bare_part
 def _close(x, at, key, masks, slots, groups, names):  # type: ignore[no-untyped-def]
     """Take out the task that has returned: the first of its group."""
     c, slot = key.class_of[x], key.slot[x]
@@ -160,7 +157,6 @@ def _close(x, at, key, masks, slots, groups, names):  # type: ignore[no-untyped-
         groups[last, 1] = place
 
 
-@bare_part
 def _reopen(at, key, view):  # type: ignore[no-untyped-def]
     """Open what is open at a mark, and nothing else."""
     view.masks[:] = 0
@@ -171,7 +167,6 @@ def _reopen(at, key, view):  # type: ignore[no-untyped-def]
     at[PHASE] = BETWEEN
 
 
-@bare_part
 def _call(at, key, view, words, width):  # type: ignore[no-untyped-def]
     """Open the tasks called before this step's return; an observer is satisfied at once where the
     state allows it (R1)."""
@@ -187,7 +182,6 @@ def _call(at, key, view, words, width):  # type: ignore[no-untyped-def]
     at[CALLED] = max(at[CALLED], key.called[at[STEP]])
 
 
-@bare_part
 def _candidate(i, words, j, a, b, slots):  # type: ignore[no-untyped-def]
     """The first bit of a group, from bit i on, that is in neither of two parts of row j, or -1
     (R2)."""
@@ -199,7 +193,6 @@ def _candidate(i, words, j, a, b, slots):  # type: ignore[no-untyped-def]
     return i
 
 
-@bare_part
 def _is_useful(state, words, j, masks, width):  # type: ignore[no-untyped-def]
     """Whether a blind task that leads to this state newly satisfies an observer or enables an
     update (R4)."""
@@ -211,7 +204,6 @@ def _is_useful(state, words, j, masks, width):  # type: ignore[no-untyped-def]
     return False
 
 
-@bare_part
 def _rank(words, j, masks, width):  # type: ignore[no-untyped-def]
     """Small is to be looked at first: many observers satisfied, few tasks used."""
     rank = _BASE
@@ -222,7 +214,6 @@ def _rank(words, j, masks, width):  # type: ignore[no-untyped-def]
     return rank
 
 
-@bare_part
 def _worth(words, j, width):  # type: ignore[no-untyped-def]
     """How much a row has behind it; from 0 to 448 a word."""
     worth = 64 * width
@@ -232,7 +223,6 @@ def _worth(words, j, width):  # type: ignore[no-untyped-def]
     return worth
 
 
-@bare_part
 def _best(words, rows, most, counts, width):  # type: ignore[no-untyped-def]
     """Keep the rows with the most behind them: updates finished, observers satisfied, and few tasks
     used. How many are kept."""
@@ -254,7 +244,6 @@ def _best(words, rows, most, counts, width):  # type: ignore[no-untyped-def]
     return taken
 
 
-@bare_part
 def _coarsen(words, j, word, bit, masks, width):  # type: ignore[no-untyped-def]
     """Make a row into one that makes it superfluous (R5), and many others: all open observers are
     satisfied and all writes settled, but for the task that must return, and nothing is used."""
@@ -266,7 +255,6 @@ def _coarsen(words, j, word, bit, masks, width):  # type: ignore[no-untyped-def]
     words[j, width + word] = (words[j, width + word] & ~bit) | was
 
 
-@bare_part
 def _pass(words, rows, mask, word, bit, width):  # type: ignore[no-untyped-def]
     """Let a task return from all rows where all let it; whether they do. Those of which no one
     makes another superfluous stay so: they differ in nothing but what they differed in."""
@@ -279,7 +267,6 @@ def _pass(words, rows, mask, word, bit, width):  # type: ignore[no-untyped-def]
     return True
 
 
-@bare_part
 def _part(at, mask, word, bit, masks, front, kept, queue, heap, width):  # type: ignore[no-untyped-def]
     """Part the rows into those that may let the task return as they are, and those to search from;
     one in which it is settled (R3) is both."""
@@ -299,7 +286,6 @@ def _part(at, mask, word, bit, masks, front, kept, queue, heap, width):  # type:
     at[PHASE] = WITHIN
 
 
-@bare_part
 def _end_step(at, part, word, bit, most, way, counts, front, kept, width):  # type: ignore[no-untyped-def]
     """End a step: the task has returned, its bit is free for another, and the frontier is what was
     kept. Only of a task that may have been settled there are rows that differ in this bit, and so
@@ -338,7 +324,6 @@ def _end_step(at, part, word, bit, most, way, counts, front, kept, width):  # ty
     at[PHASE] = BETWEEN
 
 
-@bare_part
 def _can_update(words, j, enabled, masks, width):  # type: ignore[no-untyped-def]
     """Whether an open update is legal, of those that row j has not taken."""
     for w in range(width):
@@ -347,7 +332,6 @@ def _can_update(words, j, enabled, masks, width):  # type: ignore[no-untyped-def
     return False
 
 
-@bare_part
 def _mark(at, words, places, marks):  # type: ignore[no-untyped-def]
     """Remember the frontier, if there is room for it: its step, its rows and its loss in `places`,
     and its words."""
@@ -360,7 +344,6 @@ def _mark(at, words, places, marks):  # type: ignore[no-untyped-def]
         at[MARKED] += 1
 
 
-@bare_kernel
 def walk(limit, until, every, most, way, at, key, view, front, kept, queue, heap, places, marks):  # type: ignore[no-untyped-def]
     """Go on from where `at` says to step `until`, looking at no more than about `limit`
     configurations, and remember a frontier in `every` so many steps (0: none); how much work it was

@@ -15,8 +15,8 @@ from typing import Any
 import numpy as np
 from msgspec import Struct
 
+from weaklink.checker.compiled import Kernel, compiled
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.search.kernel_choice import is_worth
 from weaklink.checker.transactions import precedence
 from weaklink.checker.transactions.level import PLAIN, STRONG
 from weaklink.checker.transactions.observed import Observed, find, table
@@ -32,7 +32,7 @@ from weaklink.checker.transactions.precedence import (
 # The kinds of edges beside those that a rule forces: their numbers come after ORDER, ANTI, APART.
 INSIDE, READ, KNOWN, SESSION, TIME, GUESS, REFUTED = range(3, 10)
 
-ENOUGH = 40_000  # rows that loops in plain Python go through while the kernels are loaded
+WORK = 20  # microseconds that a loop takes for a row in plain Python
 COVERS = 4  # rounds after which chains stay, where they are looked for
 CHAINS = 100  # beyond so many, chains are looked for that are longer than sessions
 MOST = 1 << 27  # numbers in the clocks, of which there are two, of 4 bytes each
@@ -92,10 +92,9 @@ class Events:
         self.later: Any = None  # events whose clocks have changed since rules were applied
         self.sooner: Any = None
 
-    @property
-    def loops(self) -> Any:
-        """The loops, for another time that one of them runs."""
-        return loops(self._rows)
+    def loop(self, kernel: Kernel) -> Kernel:
+        """One of the loops of `precedence`, for one run over these events."""
+        return compiled(kernel, WORK * self._rows)
 
     def _add(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
         count = self.count + len(source)
@@ -151,7 +150,7 @@ class Events:
         times = chain, place, self.observed.call, self.observed.ret
         while True:
             edges = self.source, self.target, self.kind, self.cause
-            self.count, ended = self.loops.at_once(
+            self.count, ended = self.loop(precedence.at_once)(
                 int(is_atomic), int(is_atomic and self.order != PLAIN),
                 int(is_atomic and self.order == STRONG), times, self.versions, self.reads, writers,
                 edges, self.count,
@@ -197,12 +196,16 @@ class Events:
 
     def sorted(self) -> tuple[Any, Any, Any, int]:
         """The edges by source, all events in an order that keeps them, and how many have one."""
-        first, after = self.loops.linked(self.nodes, self.source, self.target, self.count)
-        return first, after, *self.loops.in_order(self.nodes, first, after)
+        first, after = self.loop(precedence.linked)(
+            self.nodes, self.source, self.target, self.count
+        )
+        return first, after, *self.loop(precedence.in_order)(self.nodes, first, after)
 
     def backwards(self) -> tuple[Any, Any]:
         """The edges by target."""
-        pair: tuple[Any, Any] = self.loops.linked(self.nodes, self.target, self.source, self.count)
+        pair: tuple[Any, Any] = self.loop(precedence.linked)(
+            self.nodes, self.target, self.source, self.count
+        )
         return pair
 
     # Clocks: for each event and chain, what is known to come before and after.
@@ -236,7 +239,9 @@ class Events:
             return False
         if anew:
             self.lay_chains(order)
-        self.loops.spread(order, first, after, self.last, self.next, self.later, self.sooner)
+        self.loop(precedence.spread)(
+            order, first, after, self.last, self.next, self.later, self.sooner
+        )
         return True
 
     def force(self, rule: int, seen: Any, marked: Any) -> bool:
@@ -244,7 +249,7 @@ class Events:
         cycle."""
         while True:
             edges = self.source, self.target, self.kind, self.cause
-            self.count, how = self.loops.infer(
+            self.count, how = self.loop(precedence.infer)(
                 rule, self.halves, int(self.shape.to_end), self.observed.reads, self.writers,
                 (self.chain, self.place), seen, self.last, self.next, marked,
                 self.later, self.sooner, edges, self.count,
@@ -261,7 +266,7 @@ class Events:
         if self.order == PLAIN or count > CHAINS:
             is_there = np.append(np.repeat(self.observed.happened, self.halves), self.moments * [0])
             there = order[is_there[order] > 0]
-            covered = self.loops.cover(there, self.txns, self.halves, *self.backwards())
+            covered = self.loop(precedence.cover)(there, self.txns, self.halves, *self.backwards())
             self.is_covered = self.order == PLAIN or covered[2] < count
             chain, place, count = covered if self.is_covered else (chain, place, count)
         self.writers = _writers(self.observed, chain, place)
@@ -280,15 +285,6 @@ class Events:
         self.next = np.full((self.nodes, self.chains), NEVER, np.int32)
         self.last[ids, self.chain] = self.next[ids, self.chain] = self.place
         self.later, self.sooner = np.ones((2, self.nodes), np.uint8)
-
-
-def loops(rows: int) -> Any:
-    """The loops for so many rows: compiled, or as plain Python where these are sooner done."""
-    if rows >= 60 and is_worth("precedence", rows, ENOUGH):
-        from weaklink.checker.kernels import precedence as compiled
-
-        return compiled
-    return precedence
 
 
 class _Sessions:

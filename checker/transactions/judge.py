@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER
+from weaklink.checker.transactions import precedence
 from weaklink.checker.transactions.events import GUESS, REFUTED, Events, Shape, TooWide
 from weaklink.checker.transactions.level import (
     ATOMIC,
@@ -343,7 +344,7 @@ class _Search:
         versions = _no_versions(events) if is_parallel else events.versions
         keys = events.observed.keys
         before = events.backwards()
-        order, count, a, b = events.loops.schedule(
+        order, count, a, b = events.loop(precedence.schedule)(
             self._wished, events.nodes, events.halves, keys,
             int(events.shape.apart), *before, versions,
         )  # fmt: skip
@@ -351,7 +352,7 @@ class _Search:
             return a, b
         order = order[:count]
         if is_parallel:
-            reader, a, b = events.loops.commit(
+            reader, a, b = events.loop(precedence.commit)(
                 order, keys, *before, events.versions, events.reads,
                 (events.chain, events.place), events.chains,
             )  # fmt: skip
@@ -369,7 +370,7 @@ class _Search:
         known = slice(events.count)
         is_kept = bool(np.all(at[events.source[known]] < at[events.target[known]]))
         apart = int(events.shape.apart)
-        return is_kept and events.loops.replay(
+        return is_kept and events.loop(precedence.replay)(
             order, events.halves, events.observed.keys, apart, events.versions, events.reads
         )
 

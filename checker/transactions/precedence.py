@@ -1,9 +1,8 @@
 """The loops over events: what precedes what, what follows from that, and schedules that keep it.
 
 An event is a number; so is a chain, a sequence of events each of which precedes the next. Edges are
-columns, `source` before `target`, of which the first `count` are in use. No loop calls another one,
-so that each runs as it stands here, and compiled (checker/kernels/precedence.py) for long
-histories.
+columns, `source` before `target`, of which the first `count` are in use. Each loop is a kernel: it
+is compiled for long histories (checker/compiled.py).
 
 Source of the clocks: Mattern 1989, Virtual time and global states of distributed systems; of rule
 ORDER: Biswas and Enea, On the complexity of checking transactional consistency, OOPSLA 2019.

@@ -15,6 +15,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.transactions import precedence
 from weaklink.checker.transactions.events import (
     GUESS,
     INSIDE,
@@ -148,7 +149,7 @@ class _Prover:
         self._events = events
         self._refuted = refuted
         ids = _ids(events)
-        self._first, self._after = events.loops.linked(
+        self._first, self._after = events.loop(precedence.linked)(
             events.nodes, events.source, ids, events.count
         )
         self._because: dict[Any, list[Any]] = {}
@@ -189,7 +190,9 @@ class _Prover:
         is_free = [False] * events.nodes
         for v in order[:count].tolist():
             is_free[v] = True
-        first, into = events.loops.linked(events.nodes, events.target, _ids(events), events.count)
+        first, into = events.loop(precedence.linked)(
+            events.nodes, events.target, _ids(events), events.count
+        )
         seen: dict[int, int] = {}
         edges: list[int] = []
         v = is_free.index(False)
@@ -207,7 +210,7 @@ class _Prover:
         events = self._events
         if start == end:
             return []
-        path = events.loops.path(
+        path = events.loop(precedence.path)(
             events.nodes, self._first, self._after, events.target, start, end, limit
         )
         assert len(path), "an edge that follows from nothing"

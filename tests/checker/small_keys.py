@@ -7,37 +7,19 @@ be, from return to return.
 
 from __future__ import annotations
 
-from hashlib import sha256
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.kernels.compiled import NUMBA, kernel
 from weaklink.checker.kernels.steps import _lay_out
 from weaklink.checker.kernels.walk import Key
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE
-from weaklink.checker.search import kernel_choice
 
 TASKS, STATES, CLASSES = 8, 4, 6  # at most
 VALID = -1
 _OBSERVER, _BLIND, _UPDATE, _FOREVER = OBSERVER, BLIND, UPDATE, FOREVER
 KEYS = 20_000  # that a seed stands for
-
-
-def kept(function: Any) -> Any:
-    """A kernel of the tests, kept as those of the checker are, until one of them or this file has
-    changed."""
-    config = NUMBA.config
-    was = config.CACHE_DIR
-    version = sha256(Path(__file__).read_bytes()).hexdigest()[:12]
-    folder = Path(was or kernel_choice.KERNELS / "__pycache__").absolute()
-    config.CACHE_DIR = str(folder / f"tests-{version}")
-    try:
-        return kernel(function)
-    finally:
-        config.CACHE_DIR = was
 
 
 class Room(NamedTuple):
@@ -70,13 +52,11 @@ def room() -> Room:
     )
 
 
-@kept
 def seeded(seed):  # type: ignore[no-untyped-def]
     """Have others drawn."""
     np.random.seed(seed)
 
 
-@kept
 def _model(kinds, landing, table):  # type: ignore[no-untyped-def]
     """Observers keep the state, blind classes always lead to the same one, and updates from some
     states to the same one, or to any."""
@@ -95,7 +75,6 @@ def _model(kinds, landing, table):  # type: ignore[no-untyped-def]
                     table[s, c] = np.random.randint(0, states)
 
 
-@kept
 def spans(call, ret, class_of, classes, lost):  # type: ignore[no-untyped-def]
     """Tasks by call, of which so many never return; how many events there are."""
     called = rank = count = 0
@@ -120,7 +99,6 @@ def spans(call, ret, class_of, classes, lost):  # type: ignore[no-untyped-def]
     return rank
 
 
-@kept
 def violated(call, ret, class_of, events, table, reach):  # type: ignore[no-untyped-def]
     """The rank of the first return at which no order is left, or VALID."""
     tasks, states = len(call), table.shape[0]
@@ -149,7 +127,6 @@ def violated(call, ret, class_of, events, table, reach):  # type: ignore[no-unty
     return VALID
 
 
-@kept
 def draw(room, lost):  # type: ignore[no-untyped-def]
     """A key laid out, and the rank of the return that ends its first violating prefix, or VALID."""
     tasks = np.random.randint(2, TASKS + 1)
@@ -181,7 +158,6 @@ def draw(room, lost):  # type: ignore[no-untyped-def]
     return key, violated(call, ret, class_of, events, table, room.reach)
 
 
-@kept
 def end(room, key, step):  # type: ignore[no-untyped-def]
     """The rank of the return at a step."""
     return room.tasks[1, room.laid[0, key.returns[step]]]

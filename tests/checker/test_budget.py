@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from pathlib import Path
 from random import Random
-from typing import Any
 
 import pytest
 import repeats
@@ -25,21 +24,7 @@ from weaklink.harness.readers.foreign import load
 from weaklink.harness.run import check_all
 
 
-def test_compiling_does_not_count_as_time() -> None:
-    import numba
-
-    import weaklink.checker.kernels  # noqa: F401  (has it counted)
-
-    inner: Any = numba.njit(lambda n: n * 2)
-    kernel: Any = numba.njit(lambda n: inner(n) + 1)
-
-    budget = default_budget()
-    begun = time.thread_time_ns()
-    assert kernel(3) == 7
-    assert budget.spent < (time.thread_time_ns() - begun) / 2
-
-
-def test_nor_does_what_is_still_being_compiled() -> None:
+def test_what_is_still_being_compiled_does_not_count_as_time() -> None:
     budget = default_budget()
     with compiling():
         _work(100 * MS)

@@ -1,5 +1,4 @@
-"""Kernels stay within their arrays. They are compiled without Numba's look at whether an index
-counts from the end, so a negative one would read or write what is not theirs."""
+"""Kernels stay within their arrays. Machine code does not check that unless it is asked to."""
 
 from __future__ import annotations
 
@@ -16,14 +15,13 @@ KERNELS = (  # whose tests ask all kernels
 )  # fmt: skip
 LAST = """
 import numpy as np
-from weaklink.checker.kernels.compiled import kernel
+from weaklink.checker.compiled import machine_code
 
-@kernel
 def last(numbers, place):
     return numbers[place]
 
-print(last(np.arange(3), 2))
-last(np.arange(3), -1)
+print(machine_code(last)(np.arange(3), 2))
+machine_code(last)(np.arange(3), 3)
 """
 
 
@@ -45,7 +43,7 @@ def test_no_kernel_leaves_its_arrays(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-def test_a_kernel_that_counted_from_the_end_would_be_found(tmp_path: Path) -> None:
+def test_a_kernel_that_left_its_array_would_be_found(tmp_path: Path) -> None:
     (tmp_path / "last.py").write_text(LAST)
     done = looked_at(tmp_path, str(tmp_path / "last.py"))
     assert done.stdout == "2\n"

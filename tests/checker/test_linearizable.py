@@ -344,7 +344,7 @@ def test_a_time_limit_ends_in_unknown_with_what_was_decided_and_what_was_hard(
 ) -> None:
     class Compiled:  # in no time, whatever the clock of this test says
         spent = 0
-        begin = end = staticmethod(lambda: None)
+        depth = 1
 
     monkeypatch.setattr(budgets, "_compiling", Compiled)
     history = hard_and_easy()

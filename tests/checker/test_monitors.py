@@ -12,6 +12,7 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import UNKNOWN, check
+from weaklink.checker import compiled
 from weaklink.checker.encode.tasks import Task, until
 from weaklink.checker.exact import registry
 from weaklink.checker.exact.containers import Monitor
@@ -207,7 +208,12 @@ def test_a_taken_value_that_has_no_priority_is_wrong_however_long_the_history() 
     assert check(merged(*puts[:20], odd), "priority-queue").verdict == INVALID
 
 
-def test_the_kernel_of_priorities_is_compiled_for_arrays_of_one_kind() -> None:
+def test_the_kernel_of_priorities_is_compiled_for_arrays_of_one_kind(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    asked, code = [], compiled._code
+    monkeypatch.setattr(compiled, "_code", lambda *key: asked.append(key) or code(*key))
+    compiled.machine_code.cache_clear()
     rng = random.Random("kinds")
     name = next(name for name in MONITORS if MONITORS[name] is PRIORITY_QUEUE)
     model = boxes.MODELS[name]
@@ -215,6 +221,4 @@ def test_the_kernel_of_priorities_is_compiled_for_arrays_of_one_kind() -> None:
     for size in (2, 60, 60, 60):
         told = boxes.history(rng, model, size, clients=2, unknown=0.0, puts=0.2, length=1.0)
         first(fast, model, boxes.ranked(told))
-    from weaklink.checker.kernels.monitor import narrow
-
-    assert len(narrow.overloads) == 1
+    assert [kernel.__name__ for kernel, _ in asked].count("narrow") == 1

@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
-from small_keys import CLASSES, KEYS, STATES, VALID, draw, end, kept, room, seeded, shown
+from small_keys import CLASSES, KEYS, STATES, VALID, draw, end, room, seeded, shown
 
 from tests.conftest import LATER
 from tests.seeds import Seeds
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.kernels import dive as diving, walk as walking
 from weaklink.checker.kernels.dive import FAR, STEP, STOPPED, begin, dive
 from weaklink.checker.kernels.rows import room as rows
@@ -23,7 +24,6 @@ LOSS, FRONT, PHASE, TURN, AT_MARK = (
 FOUND, DIED = diving.DONE, diving.DEAD
 
 
-@kept
 def dives(cases, lost, room, now, tally):  # type: ignore[no-untyped-def]
     """Dive over so many keys, until one is judged wrongly: whether none was, and the last one."""
     while True:
@@ -45,16 +45,15 @@ def dives(cases, lost, room, now, tally):  # type: ignore[no-untyped-def]
 @pytest.mark.parametrize("lost", [0.0, 0.2])
 def test_a_dive_is_right_about_every_small_key(lost: float, seeds: Seeds) -> None:
     made, tally = room(), np.zeros(4, np.int64)
-    key, _ = draw(made, lost)
+    key, _ = machine_code(draw)(made, lost)
     widest = key._replace(class_of=np.zeros(64), kinds=np.zeros(64))
     for seed in seeds(3):
-        seeded(seed)
-        is_right, key = dives(KEYS, lost, made, diving.beginning(widest), tally)
+        machine_code(seeded)(seed)
+        is_right, key = machine_code(dives)(KEYS, lost, made, diving.beginning(widest), tally)
         assert is_right, shown(made, key)
     assert min(tally[FOUND], tally[DIED]) > seeds.cases * KEYS // 8
 
 
-@kept
 def walks(cases, lost, most, way, room, at, view, sets, heap, marks, tally):  # type: ignore[no-untyped-def]
     """The same with walks whose frontiers have so many rows at the most."""
     while True:
@@ -91,11 +90,11 @@ def test_a_walk_is_right_about_every_small_key(
 ) -> None:
     made, tally = room(), np.zeros((2, 2), np.int64)
     for seed in seeds(1):
-        seeded(seed)
+        machine_code(seeded)(seed)
         at, view = np.zeros(walking.PLACES, np.int64), _open(64, 1, (STATES, CLASSES))
         sets, heap = [rows(1 << 12, 1) for _ in range(3)], np.zeros(1 << 12, np.int64)
         marks = np.zeros((1, 3), np.int64), np.zeros((1, 1, 5), np.uint64)
-        is_right, key = walks(
+        is_right, key = machine_code(walks)(
             KEYS, lost, most, way, made, at, view, tuple(sets), heap, marks, tally
         )
         assert is_right, shown(made, key)

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from tests.seeds import Seeds
 from weaklink import MODELS
+from weaklink.checker import compiled
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.decide.decide import KeyVerdict, now
-from weaklink.checker.encode import values
 from weaklink.checker.encode.by_columns import by_columns
 from weaklink.checker.kernels.keys import decide_together
 from weaklink.harness.history import History
@@ -33,7 +33,7 @@ def of_keys(name: str, rng: random.Random, keys: int) -> History:
 def test_keys_are_decided_together_as_each_is_alone(
     name: str, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    monkeypatch.setattr(values, "ENOUGH", 0)  # all by the kernel, though there are few
+    monkeypatch.setattr(compiled, "MODE", "always")  # all by the kernel, though there are few
     model: Any = MODELS[name]()
     valid = decided = 0
     for seed in seeds(12):

@@ -6,10 +6,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import pytest
-from small_keys import KEYS, TASKS, VALID, kept, seeded, spans, violated
+from small_keys import KEYS, TASKS, VALID, seeded, spans, violated
 
 from tests.conftest import LATER
 from tests.seeds import Seeds
+from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode.tasks import CAS, FOREVER, READ, REFUSED, WRITE
 from weaklink.checker.kernels import refused, unique
 from weaklink.checker.kernels.refused import GAVE_UP, prepare, sweep
@@ -31,7 +32,6 @@ class Shares(NamedTuple):
     lost: float
 
 
-@kept
 def drawn(call, ret, kind, old, new, events, shares):  # type: ignore[no-untyped-def]
     """What tasks do and are told, in an order that their times allow."""
     count, state, fresh = len(call), 0, 0
@@ -66,7 +66,6 @@ def drawn(call, ret, kind, old, new, events, shares):  # type: ignore[no-untyped
             ret[i] = FOREVER
 
 
-@kept
 def table_of(kind, old, new, table):  # type: ignore[no-untyped-def]
     """Each task as a class of its own."""
     for i in range(len(kind)):
@@ -77,7 +76,6 @@ def table_of(kind, old, new, table):  # type: ignore[no-untyped-def]
                 table[s, i] = new[i]
 
 
-@kept
 def judged(columns, end, room, search):  # type: ignore[no-untyped-def]
     """What KernelPrefixes.violated does."""
     length = judge(columns, end, room)
@@ -93,7 +91,6 @@ def judged(columns, end, room, search):  # type: ignore[no-untyped-def]
     return FOREVER if stuck < 0 else end
 
 
-@kept
 def go_through(cases, shares, tasks, columns, table, reach, room, search, tally):  # type: ignore[no-untyped-def]
     """Judge a prefix of each of so many keys, until one is judged wrongly: whether none was."""
     for _ in range(cases):
@@ -128,10 +125,12 @@ def test_unique_values_are_judged_rightly_in_every_small_key(shares: Shares, see
     table, reach = np.zeros((VALUES, TASKS), np.int32), np.zeros((1 << TASKS, VALUES), np.bool_)
     tally = np.zeros(3, np.int64)
     for seed in seeds(1):
-        seeded(seed)
+        machine_code(seeded)(seed)
         room = unique.room(VALUES, 2 * TASKS + 2)
         search: Any = refused.search(VALUES, 2 * TASKS + 2)
-        is_right = go_through(KEYS, shares, tasks, columns, table, reach, room, search, tally)
+        is_right = machine_code(go_through)(
+            KEYS, shares, tasks, columns, table, reach, room, search, tally
+        )
         assert is_right, f"call, return, end:\n{tasks}\nkind, old, new:\n{columns}"
     cases = seeds.cases * KEYS
     assert min(tally[:2]) > cases // 50 and tally[2] < cases // 1000

@@ -13,9 +13,9 @@ from by_edge import Proven, right
 from every_level import Transaction, seen
 
 from tests.seeds import Seeds
+from weaklink.checker import compiled
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.kernels import precedence as compiled
-from weaklink.checker.transactions import events, judge as engine, precedence
+from weaklink.checker.transactions import judge as engine
 from weaklink.checker.transactions.judge import judge, judge_all
 from weaklink.checker.transactions.level import LEVELS, Level, implied, level
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
@@ -112,8 +112,8 @@ def test_compiled_loops_say_what_plain_python_says(
         observed = seen(every_level.drawn(seed, 12))
         for each in LEVELS:
             said = []
-            for loops in (precedence, compiled):
-                monkeypatch.setattr(events, "loops", lambda rows, loops=loops: loops)
+            for mode in ("never", "always"):
+                monkeypatch.setattr(compiled, "MODE", mode)
                 verdict = judge(observed, each, Unlimited())
                 order = None if verdict.order is None else verdict.order.tolist()
                 said.append((verdict.verdict, order, verdict.proof))
