@@ -211,11 +211,11 @@ def _parts(plan: Plan, *, to_run: bool) -> _Parts:
     if to_run or not is_own(plan.workload.name):
         make = partial(workload, plan, parts.nodes)
         parts.load = parts.attempt("workload", make, plan.workload.options)
-    asked = spec(plan, parts.load)
-    if services and asked == spec(plan):
+    if services and spec(plan, parts.load) == spec(plan):
         parts.system = services
     elif to_run or not is_own(plan.system.name):
-        parts.system = parts.attempt("system", partial(system, asked), plan.system.options)
+        make_system = partial(system, spec(plan, parts.load))
+        parts.system = parts.attempt("system", make_system, plan.system.options)
     if parts.load:
         parts.mistakes += compatibility.of_workload(plan, parts.load, parts.system)
     _add_faults(plan, parts, getattr(services, "services", {}), to_run=to_run)
@@ -577,7 +577,8 @@ def system_of(plan: Plan) -> System:
 
 
 def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
-    """The system's spec: the plan's options over those that the workload asks for."""
+    """The system's spec: the plan's options over those that the workload asks for. With `tune`,
+    this imports a system of the user's own."""
     asked = load.system_options if load else {}
     name, given = plan.system.name, plan.system.options
     if name == SERVICES:
