@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from functools import partial
 from itertools import accumulate
 from typing import Any, TypeVar
@@ -85,6 +85,20 @@ def greatest_so_far(items: Iterable[T], key: Callable[[T], int]) -> list[T]:
     ['a', 'bc', 'bc', 'bc']
     """
     return list(accumulate(items, partial(max, key=key)))
+
+
+def setbacks(items: Iterable[T], key: Callable[[T], int]) -> Iterator[tuple[T, T]]:
+    """Where keys that should only grow go back: the last greatest item so far, and the lower one.
+
+    >>> list(setbacks(["ab", "cd", "e", "fgh"], len))
+    [('cd', 'e')]
+    """
+    top = None
+    for item in items:
+        if top is None or key(item) >= key(top):
+            top = item
+        else:
+            yield top, item
 
 
 def greatest_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[Call], C | None]:

@@ -32,7 +32,7 @@ order is known. Result.data counts how far behind the reads were, where the orde
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Sequence
 from functools import partial
 from heapq import heappop, heappush
 from itertools import accumulate
@@ -57,6 +57,7 @@ from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, 
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.common import Meter, Progress
+from weaklink.checker.violation import DRAWN
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import (
     INVALID,
@@ -70,7 +71,6 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.fault_interval import background
 from weaklink.harness.history import History
 
-EXPLAINED = 5  # at most so many invalid keys get a picture; the rest are counted
 TIME, VERSIONS, BACK = "time", "versions", "back"
 
 
@@ -151,7 +151,7 @@ class _Judging:
         if violations:
             anomalies = tuple(
                 self._explain(place, violations[place], budget)
-                for place in sorted(violations)[:EXPLAINED]
+                for place in sorted(violations)[:DRAWN]
             )
             more = "" if len(violations) == 1 else f" (and {len(violations) - 1} more keys)"
             said = anomalies[0].headline + wording.keys(anomalies[0].key, len(violations))
@@ -196,16 +196,16 @@ class _Judging:
 
     def _data(self, bad: Sequence[int], left: int) -> dict[str, Any]:
         chains = [chain for chain in self._chains if chain is not None]
-        total: Behind = together(behind(chain, self._history) for chain in chains)
+        lags = [lag for chain in chains for lag in behind(chain, self._history).values()]
         return {
             "keys": len(self._encoded.keys),
             "decided": len(self._encoded.keys) - left,
             "invalid_keys": [self._encoded.keys[place] for place in bad],
             "keys_with_known_order": len(chains),
-            "reads": total.reads,
-            "stale_reads": total.stale,
-            "versions_behind": total.versions,
-            "ms_behind": round(total.time / 1e6, 3),
+            "reads": len(lags),
+            "stale_reads": sum(versions > 0 for versions, _ in lags),
+            "versions_behind": max((versions for versions, _ in lags), default=0),
+            "ms_behind": round(max((time for _, time in lags), default=0) / 1e6, 3),
         }
 
     # --- words and pictures
@@ -270,7 +270,7 @@ class _Judging:
         story = lists.tell(history, late, last)
         sentence, said = story.sentence, "writes took effect in another order than they were made"
         if late.tasks[1].f == "read":
-            count = versions_behind(chain, late.tasks[1])
+            count, _ = behind(chain, history)[late.tasks[1].at]
             sentence += f": {_versions(count)} behind, where {_are(self._allowed)} allowed"
             said = f"a read was {_versions(count)} behind, where {_are(self._allowed)} allowed"
         story = replace(story, sentence=sentence)
@@ -298,52 +298,20 @@ def _are(count: int) -> str:
 # How far behind the reads of a key were, where the order of its versions is known.
 
 
-class Behind(Struct, frozen=True):
-    """The least that must be allowed for these reads to be right: so many versions, or so much
-    time; and how many of the reads needed any."""
-
-    reads: int = 0
-    stale: int = 0
-    versions: int = 0
-    time: Nanos = 0
-
-
-def behind(chain: Chain, history: History) -> Behind:
-    """Over all reads of a key: versions that were certainly there when a read was called, and since
-    when the one after what it saw was."""
+def behind(chain: Chain, history: History) -> dict[int, tuple[int, Nanos]]:
+    """By its line, the least that must be allowed for each read to be right: the newer versions
+    that were certainly there when it was called, or the time since the first of them was."""
     rets, tops = _highest_seen(chain)
     ends = _ended(chain, history)
-    reads = stale = versions = 0
-    time: Nanos = 0
-    for place, read in _reads(chain):
-        late = tops[bisect_left(rets, read.call)] - place
-        reads += 1
-        stale += late > 0
-        versions = max(versions, late)
-        time = max(time, history.ops[read.at].time - ends[place + 1])
-    return Behind(reads, stale, versions, time)
-
-
-def versions_behind(chain: Chain, read: Task) -> int:
-    """How many versions behind one read of the chain certainly was."""
-    rets, tops = _highest_seen(chain)
-    place = next(place for place, task in _reads(chain) if task.at == read.at)
-    return max(0, tops[bisect_left(rets, read.call)] - place)
-
-
-def together(measures: Iterable[Behind]) -> Behind:
-    """Sum up the measures of several keys."""
-    each = list(measures)
-    return Behind(
-        sum(b.reads for b in each),
-        sum(b.stale for b in each),
-        max((b.versions for b in each), default=0),
-        max((b.time for b in each), default=0),
-    )
-
-
-def _reads(chain: Chain) -> list[tuple[int, Task]]:
-    return [(p, t) for p, tasks in chain.readers.items() for t in tasks if t.f == "read"]
+    return {
+        read.at: (
+            max(0, tops[bisect_left(rets, read.call)] - place),
+            max(0, history.ops[read.at].time - ends[place + 1]),
+        )
+        for place, tasks in chain.readers.items()
+        for read in tasks
+        if read.f == "read"
+    }
 
 
 def _tasks(chain: Chain) -> list[tuple[int, Task]]:

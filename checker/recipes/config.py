@@ -23,7 +23,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker import wording
-from weaklink.checker.calls import answered, by_end, by_key, calls_of, number
+from weaklink.checker.calls import answered, by_end, by_key, calls_of, grouped, number, setbacks
 from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
@@ -180,17 +180,12 @@ def _mix(read: Call, asked: dict[int, Call]) -> Violation:
 
 def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
     """Reads older than the newest configuration that their session had seen before."""
-    newest: dict[Any, Call] = {}
     written = [call for call in asked.values() if call.is_ok]
-    for call in by_end((*whole, *written)):
-        session = call.last.session
-        if session is UNSET:
-            continue
-        before = newest.get(session)
-        if before is None or _config(call) >= _config(before):
-            newest[session] = call
-        elif call.invoke.f == "read" and before.end <= call.invoke.time:
-            yield _older(call, before, asked, f"its session had seen {_config(before)} before")
+    told = by_end(call for call in (*whole, *written) if call.last.session is not UNSET)
+    for calls in grouped(told, lambda call: call.last.session).values():
+        for before, call in setbacks(calls, _config):
+            if call.invoke.f == "read" and before.end <= call.invoke.time:
+                yield _older(call, before, asked, f"its session had seen {_config(before)} before")
 
 
 def _config(call: Call) -> int:

@@ -22,6 +22,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker import wording
+from weaklink.checker.calls import setbacks
 from weaklink.checker.recipes.lock import (
     LEADER,
     Section,
@@ -76,27 +77,20 @@ def _violations(group: Sequence[Section]) -> Iterator[Violation]:
 def _fell(group: Sequence[Section]) -> Iterator[Violation]:
     """L1. Of two in one state the newer counts as the earlier, as only the older can be right."""
     known = [section for section in group if section.held_at is not None]
-    newest: Section | None = None
-    for section in sorted(known, key=lambda s: (s.held_at or 0, -(s.token or 0))):
-        if newest is None or (section.token or 0) >= (newest.token or 0):
-            newest = section
-        else:
-            yield _out_of_turn(newest, section)
-
-
-def _out_of_turn(new: Section, old: Section) -> Violation:
-    a, b = zxid(new.token), zxid(old.token)
-    at, after = zxid(new.held_at), zxid(old.held_at)
-    text = (
-        f"{who(old.acquire)} with token {b} was the first in line at zxid "
-        f"{after}, and so in line all along, though {who(new.acquire)} with the "
-        f"newer token {a} had led since zxid {at}"
-    )
-    forces = (
-        edge(new.acquire, old.acquire, "zxid", f"{at}, then {after}"),
-        edge(old.acquire, new.acquire, "token", f"{b} is below {a}"),
-    )
-    return Violation(FELL, text, old.acquire, (new.acquire,), forces)
+    known.sort(key=lambda s: (s.held_at or 0, -(s.token or 0)))
+    for new, old in setbacks(known, lambda section: section.token or 0):
+        a, b = zxid(new.token), zxid(old.token)
+        at, after = zxid(new.held_at), zxid(old.held_at)
+        text = (
+            f"{who(old.acquire)} with token {b} was the first in line at zxid {after}, and so in "
+            f"line all along, though {who(new.acquire)} with the newer token {a} had led since "
+            f"zxid {at}"
+        )
+        forces = (
+            edge(new.acquire, old.acquire, "zxid", f"{at}, then {after}"),
+            edge(old.acquire, new.acquire, "token", f"{b} is below {a}"),
+        )
+        yield Violation(FELL, text, old.acquire, (new.acquire,), forces)
 
 
 def _went_on(group: Sequence[Section]) -> Iterator[Violation]:

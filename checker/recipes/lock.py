@@ -35,6 +35,7 @@ from weaklink.checker.calls import (
     name_of,
     number,
     number_in,
+    setbacks,
     when_called,
 )
 from weaklink.checker.encode.tasks import FOREVER
@@ -565,13 +566,10 @@ def stale(group: Sequence[Section], speech: Speech, *, guarded: bool) -> Iterato
     ]
     if not guarded:  # at its own zxid a write is part of the state in which the next one held it
         events += [(s.held_at, 1, s, s.acquire) for s in group if s.held_at is not None]
-    newest: tuple[int, int, Section, Call] | None = None
-    for event in sorted(events, key=lambda event: event[:2]):
-        _, is_holder, section, call = event
-        if newest is None or (section.token or 0) >= (newest[2].token or 0):
-            newest = event
-        elif not is_holder:
-            yield _overtaken(speech, section, call, newest[2], newest[3])
+    in_order = [event[2:] for event in sorted(events, key=lambda event: event[:2])]
+    for (new, before), (old, late) in setbacks(in_order, lambda event: event[0].token or 0):
+        if late is not old.acquire:
+            yield _overtaken(speech, old, late, new, before)
 
 
 def _overtaken(speech: Speech, old: Section, late: Call, new: Section, before: Call) -> Violation:

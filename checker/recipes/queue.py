@@ -31,6 +31,7 @@ from weaklink.checker.calls import (
     first_from,
     greatest_before,
     number,
+    setbacks,
 )
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
@@ -179,20 +180,15 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
 
 def _order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Puts, or takes, by zxid: numbers must grow."""
-    top: Call | None = None
-    calls = list(filter(_position, calls))
-    for call in calls:
-        if top is not None and _number(call) < _number(top):
-            before, after = zxid(_position(top)), zxid(_position(call))
-            text = f"{who(call)} {_action(call)} at zxid {after}, though {who(top)} had "
-            text += f"{_verb(top)} the higher {_item(top)} at zxid {before}"
-            forces = (
-                edge(top, call, "order", f"{before}, then {after}"),
-                edge(call, top, "order", f"{_item(call)} is below {_item(top)}"),
-            )
-            yield Violation(ORDER, text, call, (top,), forces)
-        else:
-            top = call
+    for top, call in setbacks(filter(_position, calls), _number):
+        before, after = zxid(top.position), zxid(call.position)
+        text = f"{who(call)} {_action(call)} at zxid {after}, though {who(top)} had "
+        text += f"{_verb(top)} the higher {_item(top)} at zxid {before}"
+        forces = (
+            edge(top, call, "order", f"{before}, then {after}"),
+            edge(call, top, "order", f"{_item(call)} is below {_item(top)}"),
+        )
+        yield Violation(ORDER, text, call, (top,), forces)
 
 
 def _verb(call: Call) -> str:

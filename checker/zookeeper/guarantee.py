@@ -9,7 +9,7 @@ known, and each rule is a sort or one replay of the log.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -17,13 +17,12 @@ from weaklink.checker.calls import first_from, greatest_before, greatest_so_far,
 from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others, zxid
 from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
-from weaklink.checker.zookeeper.place import log_rules, witness
+from weaklink.checker.zookeeper.place import Witness, log_rules, witness
 from weaklink.checker.zookeeper.replay import Replay
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
     WRITE,
-    Asked,
     Request,
     last_line,
     requests,
@@ -31,7 +30,7 @@ from weaklink.checker.zookeeper.request import (
     who,
 )
 from weaklink.checker.zookeeper.search import ordered
-from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison, Unsure
+from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison
 from weaklink.checker.zookeeper.watch import Watches, watch_rules
 from weaklink.harness.clock import MS, show
 from weaklink.harness.contracts.checker import Budget, Result
@@ -39,7 +38,7 @@ from weaklink.harness.fault_interval import FaultInterval, bands
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 
-RULES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
+CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
 OF_LOGS = ("Z7", "Z8", "Z9")
 
 REORDERED = Rule("write reordered", "two writes took effect in the wrong order", "Z1")
@@ -72,98 +71,69 @@ class ZooKeeperGuarantee:
     def check(self, history: History, budget: Budget) -> Result:
         """Valid, invalid with an anomaly for each kind of violation, or unknown."""
         with gc_paused():
-            return self._check(history, budget)
-
-    def _check(self, history: History, budget: Budget) -> Result:
-        asked = requests(history)
-        if not any(r.position is not None for r in asked.requests):
-            return stated(ordered(history, budget), history, None, budget)
-        judged = _Judged(history, asked)
-        result = judged.result(budget)
-        if judged.log.why is not None and WRONG_NUMBER.name in result.data["names"]:
-            # Of a service that shows no log: its numbers may count otherwise, if all of them do.
-            other = _Judged(history, asked, by_creates=True)
-            again = other.result(budget)
-            if WRONG_NUMBER.name not in again.data["names"]:
-                judged, result = other, again
-        return stated(result, history, judged.witness, budget)
+            asked = requests(history)
+            if not any(r.position is not None for r in asked.requests):
+                return stated(ordered(history, budget), history, None, budget)
+            known = witness(history, asked)
+            result = _by_zxids(history, known, budget)
+            if known.log.why is not None and WRONG_NUMBER.name in result.data["names"]:
+                # Of a service that shows no log: its numbers may count otherwise, if all do.
+                again = _by_zxids(history, known, budget, by_creates=True)
+                result = result if WRONG_NUMBER.name in again.data["names"] else again
+            return stated(result, history, known, budget)
 
 
-class _Judged:
-    """One history, its log and its replay."""
+def _by_zxids(
+    history: History, known: Witness, budget: Budget, *, by_creates: bool = False
+) -> Result:
+    """The verdict by as many rules as the budget allows. `by_creates`: see `Replay`."""
+    log, watches = known.log, Watches(history, known.requests)
+    replay = Replay(watches.paths, by_creates=by_creates)
+    comparison = Comparison(known, replay)
+    jumps = [fault for fault in bands(history) if fault.kind == "clock"]
+    violations: list[Violation] = []
+    lacks = None
+    for rules in (  # generators: each is only run in its turn, and the last two need the replay
+        log_rules(known),
+        known.misplaced,
+        order_rules(known.requests, known.writes, log.births | watches.births),
+        comparison.run(),
+        ended_early(log, known.requests, comparison.closed, jumps),
+        watch_rules(watches, known, replay, comparison.closed),
+    ):
+        violations += rules
+        if stopped := budget.expired():
+            lacks = f"{stopped}: not all rules judged, those that were all hold"
+            break
+    violations.sort(key=_when)
+    not_judged = _not_judged(log, watches)
+    data = {
+        "operations": len(known.requests),
+        "ok": sum(r.is_ok for r in known.requests),
+        "compared": comparison.compared,
+        "log_entries": len(log.entries),
+        "events": watches.count,
+        "watches_fired": watches.expected,
+        "judged": [clause for clause in CLAUSES if clause not in not_judged],
+        "not_judged": not_judged,
+        "violations": tally(one.rule.clause for one in violations),
+        "names": tally(one.rule.name for one in violations),
+    }
+    drawn = [shown(one, known.requests) for one in _various(violations)]
+    result = result_of(history, drawn, data, lacks)
+    return with_others(result, len(violations) - 1, "violation", "violations") if drawn else result
 
-    def __init__(self, history: History, asked: Asked, *, by_creates: bool = False) -> None:
-        self._history, self.asked = history, asked
-        self.witness = witness(history, asked)
-        self.log, self._placed = self.witness.log, self.witness.placed
-        self.watches = Watches(history, asked.requests)
-        self._replay = Replay(self.watches.paths, by_creates=by_creates)
-        unsure = Unsure(self.log, asked.requests, self._placed.unknown, bool(asked.foreign))
-        self.comparison = Comparison(self.log, self._placed, self._replay, unsure)
-        self._jumps = [fault for fault in bands(history) if fault.kind == "clock"]
 
-    def result(self, budget: Budget) -> Result:
-        """The verdict by the rules that the budget allows."""
-        violations: list[Violation] = []
-        lacks = None
-        for some in self._parts():
-            violations += some
-            if stopped := budget.expired():
-                lacks = f"{stopped}: not all rules judged, those that were all hold"
-                break
-        violations.sort(key=_when)
-        drawn = [shown(one, self.asked.requests) for one in _various(violations)]
-        result = result_of(self._history, drawn, self._data(violations), lacks)
-        if not violations:
-            return result
-        return with_others(result, len(violations) - 1, "violation", "violations")
-
-    def _parts(self) -> Iterator[Iterable[Violation]]:
-        """All violations, a few rules at a time."""
-        asked, placed = self.asked.requests, self._placed
-        yield log_rules(self.log, placed)
-        yield placed.violations
-        yield order_rules(asked, placed.writes, self.log.births | self.watches.births)
-        yield self.comparison.run(asked)
-        yield ended_early(self.log, asked, self.comparison.closed, self._jumps)
-        yield watch_rules(
-            self.watches,
-            asked,
-            self._replay,
-            self.log,
-            self.comparison.closed,
-            placed.by_zxid,
-            all_known=not self.asked.foreign,
-        )
-
-    def _data(self, violations: Sequence[Violation]) -> dict[str, Any]:
-        """What was judged, and what came out, by rule."""
-        not_judged = self._not_judged()
-        log = self.log
-        return {
-            "operations": len(self.asked.requests),
-            "ok": sum(r.is_ok for r in self.asked.requests),
-            "compared": self.comparison.compared,
-            "log_entries": len(log.entries),
-            "events": self.watches.count,
-            "watches_fired": self.watches.expected,
-            "judged": [rule for rule in RULES if rule not in not_judged],
-            "not_judged": not_judged,
-            "violations": tally(one.rule.clause for one in violations),
-            "names": tally(one.rule.name for one in violations),
-        }
-
-    def _not_judged(self) -> dict[str, str]:
-        reasons = {}
-        why = self.log.why
-        if why is None and not self.log.is_whole:
-            spans = ", ".join(f"{first} to {last}" for first, last in self.log.spans)
-            why = f"the nodes' logs hold only entries {spans}"
-        if why is not None:
-            reasons = dict.fromkeys(OF_LOGS, why)
-        if not self.watches.count and not self.watches.expected:
-            reasons |= {f"W{i}": "no watch fired" for i in range(1, 7)}
-        return reasons
+def _not_judged(log: Log, watches: Watches) -> dict[str, str]:
+    """The rules that had nothing to go by, and why."""
+    why = log.why
+    if why is None and not log.is_whole:
+        spans = ", ".join(f"{first} to {last}" for first, last in log.spans)
+        why = f"the nodes' logs hold only entries {spans}"
+    reasons = {} if why is None else dict.fromkeys(OF_LOGS, why)
+    if not watches.count and not watches.expected:
+        reasons |= {f"W{i}": "no watch fired" for i in range(1, 7)}
+    return reasons
 
 
 def _when(violation: Violation) -> tuple[int, int]:
@@ -171,7 +141,7 @@ def _when(violation: Violation) -> tuple[int, int]:
     line, at = violation.line, violation.at
     if line < 0 and isinstance(at, Request):
         line = last_line(at)
-    return line, RULES.index(violation.rule.clause)
+    return line, CLAUSES.index(violation.rule.clause)
 
 
 def _various(violations: Sequence[Violation]) -> list[Violation]:

@@ -136,7 +136,7 @@ def _above(own: Result) -> Result:
 
 def _linearizable(history: History, witness: Witness | None, budget: Budget) -> Result:
     """Linearizability of a history that keeps the guarantee."""
-    asked = witness.asked if witness is not None else requests(history)
+    asked = witness or requests(history)
     if asked.foreign:
         return Result(UNKNOWN, f"the requests of {', '.join(asked.foreign)} are not in the history")
     if {r.f for r in asked.requests} <= REGISTER:
@@ -182,9 +182,9 @@ def first_stale(witness: Witness) -> str | None:
     a place in its stretch so that real time is kept; the earliest place that real time allows is
     always the best one. One sweep over the events, O(n log n), after one replay of the log.
     """
-    requests = witness.asked.requests
+    requests = witness.requests
     stretches = _Stretches(requests, witness.log)
-    written = {r.at: p for p, r in witness.placed.writes}
+    written = {r.at: p for p, r in witness.writes}
     events = []
     for r in requests:
         if r.kind == READ and r.position is None:

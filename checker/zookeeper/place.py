@@ -36,33 +36,26 @@ EPOCH = Rule("epoch went back", "the log goes back to an earlier epoch", "Z7")
 TWICE = Rule("zxid used twice in the log", "two entries of the log have the same zxid", "Z7")
 
 
-class Placed(Struct, frozen=True):
-    """The writes with their zxids, by zxid; `unknown` are those that may be anywhere, or nowhere,
-    where no log reaches: without an answer, or with one that names no zxid. `by_zxid` also has
-    writes that share a zxid with another, once."""
+class Witness(Struct, frozen=True):
+    """A history's requests, the log of its nodes, and the places of the writes in that.
 
+    `writes` have their zxids, and are sorted by them. `by_zxid` has one write of each zxid.
+    `unknown` are writes that may be anywhere, or nowhere, where no log reaches: without an answer,
+    or with one that names no zxid. `misplaced` are those that the log contradicts.
+    """
+
+    requests: Sequence[Request]
+    foreign: tuple[str, ...]
+    log: Log
     writes: Sequence[tuple[int, Request]]
     by_zxid: dict[int, Request]
     unknown: Sequence[Request]
-    violations: Sequence[Violation]
-
-
-class Witness(Struct, frozen=True):
-    """A history's requests, the log of its nodes, and the places of the writes in that."""
-
-    asked: Asked
-    log: Log
-    placed: Placed
+    misplaced: Sequence[Violation]
 
 
 def witness(history: History, asked: Asked) -> Witness:
-    """What the zxids of a history are judged with."""
-    log = merge(history.dumps)
-    return Witness(asked, log, place(asked.requests, log))
-
-
-def place(requests: Sequence[Request], log: Log) -> Placed:
-    """Match requests and log."""
+    """Match the requests of a history with the log of its nodes."""
+    requests, log = asked.requests, merge(history.dumps)
     placed: list[tuple[int, Request]] = []
     unknown: list[Request] = []
     violations: list[Violation] = []
@@ -85,7 +78,7 @@ def place(requests: Sequence[Request], log: Log) -> Placed:
     by_zxid: dict[int, Request] = {}
     for p, r in placed:
         by_zxid.setdefault(p, r)
-    return Placed(placed, by_zxid, unknown, violations)
+    return Witness(requests, asked.foreign, log, placed, by_zxid, unknown, violations)
 
 
 def _lost(r: Request, position: int, log: Log) -> str | None:
@@ -187,9 +180,10 @@ def _flagged(value: list[object]) -> list[object]:
     return value[:-1] if value and value[-1] == "" else value
 
 
-def log_rules(log: Log, placed: Placed) -> Iterator[Violation]:
+def log_rules(known: Witness) -> Iterator[Violation]:
     """What breaks Z7: epochs never go back, no zxid is given twice, and what one node has committed
     no other has otherwise."""
+    log = known.log
     for clash in log.disagreements[:1]:
         a, b = clash.entries
         first, second = _differing(a, b)
@@ -197,13 +191,13 @@ def log_rules(log: Log, placed: Placed) -> Iterator[Violation]:
             f"at place {clash.index} of the log {clash.first} holds {first}, and {clash.second} "
             f"{second}; {len(log.disagreements)} places differ"
         )
-        yield _in_log(DISAGREE, text, (a, b), placed)
+        yield _in_log(DISAGREE, text, (a, b), known)
     for a, b in log.backward[:1]:
         text = (
             f"entry {b.index} of the log ({b.type}) is at zxid {zxid(b.position)}, and entry "
             f"{a.index} before it ({a.type}) at zxid {zxid(a.position)}"
         )
-        yield _in_log(EPOCH if b.term < a.term else TWICE, text, (a, b), placed)
+        yield _in_log(EPOCH if b.term < a.term else TWICE, text, (a, b), known)
 
 
 def _differing(a: Entry, b: Entry) -> tuple[str, str]:
@@ -220,10 +214,10 @@ def _differing(a: Entry, b: Entry) -> tuple[str, str]:
     return f"{phrases[0]} ({one})", f"the same ({other})"
 
 
-def _in_log(rule: Rule, text: str, entries: Sequence[Entry], placed: Placed) -> Violation:
+def _in_log(rule: Rule, text: str, entries: Sequence[Entry], known: Witness) -> Violation:
     """A violation that these entries show, with the requests that made them."""
-    makers = ((e, placed.by_zxid.get(e.position)) for e in entries)
+    makers = ((e, known.by_zxid.get(e.position)) for e in entries)
     core = [r for e, r in makers if r and (r.session, r.seq) == (e.session, e.seq)]
-    line = last_line(*core) if core else max([0, *(r.done for _, r in placed.writes)])
+    line = last_line(*core) if core else max([0, *(r.done for _, r in known.writes)])
     notes = [f"log, entry {e.index} at zxid {zxid(e.position)}: {e.words}" for e in entries]
     return Violation(rule, text, core[-1] if core else None, core, (), line, notes)

@@ -11,7 +11,7 @@ A reply that differs is named by what explains it: the last three are ways to br
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
@@ -20,7 +20,7 @@ from weaklink.checker import wording
 from weaklink.checker.calls import greatest_before
 from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import INDEX, Entry, Log, plain
-from weaklink.checker.zookeeper.place import Placed, is_of
+from weaklink.checker.zookeeper.place import Witness, is_of
 from weaklink.checker.zookeeper.replay import Applied, Replay, Znode, names_of, split, stat_of
 from weaklink.checker.zookeeper.request import BY_TREE, READ, SYNC, WRITE, Request, last_line, who
 from weaklink.harness.contracts.checker import Edge
@@ -78,18 +78,18 @@ def _as_entry(r: Request) -> tuple[str, Any]:
     return r.f, r.value
 
 
-def steps(log: Log, placed: Placed) -> list[Step]:
+def steps(log: Log, by_zxid: Mapping[int, Request]) -> list[Step]:
     """The updates by index: of the log, and of the clients where it does not reach."""
     updates = []
     for entry in log.entries:
         if entry.type in UPDATES:
-            r = placed.by_zxid.get(entry.position)
+            r = by_zxid.get(entry.position)
             updates.append(
                 Step(entry, r if r and is_of(r, entry) else None, entry.position, entry.index)
             )
     updates += [
         Step(None, r, position, log.place(position))
-        for position, r in placed.by_zxid.items()
+        for position, r in by_zxid.items()
         if not log.covers(position) and not log.is_past(position)
     ]
     updates.sort(key=lambda step: step.index)
@@ -100,31 +100,30 @@ class Comparison:
     """Replays the steps, and holds each reply against the tree at its zxid. `closed` says at which
     zxid a session ended."""
 
-    def __init__(self, log: Log, placed: Placed, replay: Replay, unsure: Unsure) -> None:
-        self._log, self._placed = log, placed
-        self.replay, self._unsure = replay, unsure
+    def __init__(self, known: Witness, replay: Replay) -> None:
+        self._requests, self._log, self._by_zxid = known.requests, known.log, known.by_zxid
+        self.replay, self._unsure = replay, Unsure(known)
         self.closed: dict[str, int] = {}
         self.compared = 0
         self._multis: dict[int, Step] = {}  # by zxid, refused ones too
         self._refused: dict[str, int] = {}  # path: the last refused multi that named it
         self._dirty: set[int] = set()
-        self._latest: dict[str, Request] = {}  # of each session, the last request
+        self._latest = {r.session: r for r in known.requests if r.session is not None}
 
-    def run(self, requests: Sequence[Request]) -> Iterator[Violation]:
+    def run(self) -> Iterator[Violation]:
         """Yield how replies differ from the tree, in the order of the zxids."""
-        reads = [r for r in requests if r.kind == READ and r.position is not None]
+        reads = [r for r in self._requests if r.kind == READ and r.position is not None]
         place = self._log.place
         reads.sort(key=lambda r: (place(r.position or 0), r.at))
-        self._latest = {r.session: r for r in requests if r.session is not None}
         i = 0
-        for step in steps(self._log, self._placed):
+        for step in steps(self._log, self._by_zxid):
             while i < len(reads) and place(reads[i].position or 0) < step.index:
                 yield from self._read(reads[i])
                 i += 1
             yield from self._step(step)
         for r in reads[i:]:
             yield from self._read(r)
-        yield from self._after_close(requests)
+        yield from self._after_close()
 
     # --- updates
 
@@ -198,9 +197,9 @@ class Comparison:
         line, notes = last_line(shown) if shown else 0, self._log.notes(ended, step.position)
         return Violation(AFTER_END, text, shown, line=line, notes=notes)
 
-    def _after_close(self, requests: Sequence[Request]) -> Iterator[Violation]:
+    def _after_close(self) -> Iterator[Violation]:
         """Reads of sessions that had been closed in the state that they were answered from."""
-        for r in requests:
+        for r in self._requests:
             if r.kind != READ or r.position is None or r.session not in self.closed:
                 continue
             ended = self.closed[r.session]
@@ -429,7 +428,7 @@ class Comparison:
         self, r: Request, position: int, difference: Difference
     ) -> tuple[Rule, str, tuple[Request, ...]]:
         """The rule, what to add in words, and the requests that bear on it."""
-        replay, by_zxid = self.replay, self._placed.by_zxid
+        replay, by_zxid = self.replay, self._by_zxid
         if "?sequential" in difference.paths:
             created = _name(r.result)
             given = replay.touched.get(created) if created else None
@@ -463,7 +462,7 @@ class Comparison:
         if r.f in ("getData", "getChildren") and isinstance(r.result, (list, tuple)):
             stat = r.result[-1]
         czxid = stat.get("czxid") if isinstance(stat, dict) and r.path == path else None
-        maker = self._placed.by_zxid.get(czxid) if isinstance(czxid, int) else None
+        maker = self._by_zxid.get(czxid) if isinstance(czxid, int) else None
         return (maker,) if maker is not None and maker is not r else ()
 
     def _torn(self, r: Request, position: int, difference: Difference) -> Step | None:
@@ -474,7 +473,7 @@ class Comparison:
             if step is None and z > position:
                 entry = self._log.at(z)
                 if entry is not None and entry.type == "multi":
-                    return Step(entry, self._placed.by_zxid.get(z), z, self._log.place(z))
+                    return Step(entry, self._by_zxid.get(z), z, self._log.place(z))
             if step is not None and (step.error is not None or z > position):
                 return step
         for path in difference.paths:
@@ -566,23 +565,20 @@ class Unsure:
     and less is judged.
     """
 
-    def __init__(
-        self, log: Log, requests: Sequence[Request], unknown: Sequence[Request], foreign: bool
-    ) -> None:
+    def __init__(self, known: Witness) -> None:
         self.znodes: set[str] = set()
         self.parents: set[str] = set()
         self.blind = False
-        self._foreign = foreign
-        self._log = log
+        self._foreign, self._log = bool(known.foreign), known.log
         self._gap = 0  # the last index reached, or passed, that no log covers
         self._within = False  # whether that is where the replay is
         self._alive: dict[str, int] = {}
-        for r in requests:
+        for r in known.requests:
             if r.session is None or r.position is None or not r.is_ok or r.kind == SYNC:
                 continue
-            index = log.place(r.position)
+            index = known.log.place(r.position)
             self._alive[r.session] = max(self._alive.get(r.session, 0), index)
-        self._waiting = sorted(_earliest(requests, unknown, log), key=lambda w: (-w[0], -w[1].at))
+        self._waiting = sorted(_earliest(known), key=lambda w: (-w[0], -w[1].at))
         self._possible: list[Request] = []  # unknown writes that may have been done by now
         self._lasting: set[str] = set()  # what these may yet change, while no log reaches
 
@@ -657,13 +653,14 @@ class Unsure:
             self.parents.discard(path)
 
 
-def _earliest(
-    requests: Sequence[Request], unknown: Iterable[Request], log: Log
-) -> list[tuple[int, Request]]:
+def _earliest(known: Witness) -> list[tuple[int, Request]]:
     """Each unknown write with the index after which it must be."""
-    told = (r for r in requests if r.position is not None)
-    newest = greatest_before(told, lambda r: log.place(r.position or 0))
-    return [(log.place(top.position or 0) if (top := newest(r)) else 0, r) for r in unknown]
+
+    def index(r: Request | None) -> int:
+        return known.log.place(r.position or 0) if r else 0
+
+    newest = greatest_before((r for r in known.requests if r.position is not None), index)
+    return [(index(newest(r)), r) for r in known.unknown]
 
 
 def _writes(r: Request) -> list[tuple[str, Sequence[object]]]:

@@ -22,7 +22,8 @@ from msgspec import UNSET, Struct
 
 from weaklink.checker.calls import greatest_so_far, grouped
 from weaklink.checker.violation import Rule, Violation, edge, zxid
-from weaklink.checker.zookeeper.log import INDEX, Log
+from weaklink.checker.zookeeper.log import INDEX
+from weaklink.checker.zookeeper.place import Witness
 from weaklink.checker.zookeeper.replay import CHANGED, CHILD, CREATED, DELETED, Replay
 from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who
 from weaklink.harness.history import History
@@ -129,20 +130,12 @@ class Watches:
 
 
 def watch_rules(
-    watches: Watches,
-    requests: Sequence[Request],
-    replay: Replay,
-    log: Log,
-    closed: Mapping[str, int],
-    by_zxid: Mapping[int, Request],
-    *,
-    all_known: bool,
+    watches: Watches, known: Witness, replay: Replay, closed: Mapping[str, int]
 ) -> Iterator[Violation]:
-    """What breaks W1 to W6. `replay` has recorded the changes of all paths that are watched;
-    `all_known` says whether every watch that was set is in the history (no recipes)."""
-    heard = grouped((r for r in requests if r.position is not None), lambda r: r.session)
+    """What breaks W1 to W6. `replay` has recorded the changes of all paths that are watched."""
+    heard = grouped((r for r in known.requests if r.position is not None), lambda r: r.session)
     for session in sorted({*watches.events, *watches.left}):
-        judge = _Session(watches, session, heard.get(session, []), replay, log, by_zxid, all_known)
+        judge = _Session(watches, session, heard.get(session, []), replay, known)
         yield from judge.unasked()
         yield from judge.order()
         yield from judge.late(closed.get(session))
@@ -154,22 +147,15 @@ class _Session:
     """One session's watches and events."""
 
     def __init__(
-        self,
-        watches: Watches,
-        session: str,
-        heard: Sequence[Request],
-        replay: Replay,
-        log: Log,
-        by_zxid: Mapping[int, Request],
-        all_known: bool,
+        self, watches: Watches, session: str, heard: list[Request], replay: Replay, known: Witness
     ) -> None:
         self._all, self._session = watches, session
         self._events = watches.events.get(session, [])
         self._left = watches.left.get(session, {})
         for registered in self._left.values():
             registered.sort(key=lambda x: x.position)
-        self._replay, self._log, self._by_zxid = replay, log, by_zxid
-        self._all_known = all_known
+        self._replay, self._log, self._by_zxid = replay, known.log, known.by_zxid
+        self._all_known = not known.foreign  # recipes set watches that the history does not show
         self._changes = watches.changes
         replies = [r for r in heard if r.kind != SYNC and r.f != "close"]
         replies.sort(key=lambda r: r.done)

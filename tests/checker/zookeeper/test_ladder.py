@@ -194,7 +194,7 @@ class InOrder:
 def _as_entries(history: History) -> History:
     """The same history for InOrder: what each read was told is looked up in every state."""
     known = witness(history, requests(history))
-    log, asked = known.log, known.asked.requests
+    log, asked = known.log, known.requests
     states = [Replay()]
     for entry in log.entries:
         states.append(Replay())
@@ -203,7 +203,7 @@ def _as_entries(history: History) -> History:
                 states[-1].apply(
                     earlier.type, earlier.value, earlier.position, earlier.session, earlier.time
                 )
-    at = {r.at: p & 0xFFFFFFFF for p, r in known.placed.writes}
+    at = {r.at: p & 0xFFFFFFFF for p, r in known.writes}
     ops = [
         Op(-1, -1, 10**6 + e.index, INVOKE, "entry", e.index)
         for e in log.entries
