@@ -1,4 +1,4 @@
-"""Picking, grouping and sorting the operations of a history, as the rules of checkers need it."""
+"""The operations of a history as checkers need them: picked, grouped, sorted, or found unfit."""
 
 from __future__ import annotations
 

@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, explaining
+from weaklink.checker.calls import Unfit
 from weaklink.checker.compiled import may_pay
 from weaklink.checker.decide.decide import KeyVerdict
 from weaklink.checker.decide.rounds import Reached, Rounds, deciding
-from weaklink.checker.encode.encode import Unfit, encode
+from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import Encoded, Task
 from weaklink.checker.explain.explain import explain
 from weaklink.checker.explain.words.operations import say_at

@@ -43,9 +43,10 @@ from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT
+from weaklink.checker.calls import Unfit
 from weaklink.checker.decide.decide import Deciding, KeyVerdict, decide, verdict_of
 from weaklink.checker.decide.rounds import Rounds
-from weaklink.checker.encode.encode import Unfit, encode
+from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import FOREVER, Encoded, Task, columns
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import Chain, Violation

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker import wording
+from weaklink.checker.calls import Unfit
 from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import FOREVER, LOST, Encoded, Event, Tasks, in_turn
 from weaklink.checker.model import DIFFERED, READS, UNKNOWN, Head, Model, freeze, tag, unfit
@@ -16,10 +17,6 @@ from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 
 WORK = 6  # microseconds that Python takes to encode a line
-
-
-class Unfit(Exception):
-    """The history has something that the model has no meaning for."""
 
 
 def encode(history: History, model: Model, split: str | None, early: int = 0) -> Encoded:

@@ -15,8 +15,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.calls import name_of
-from weaklink.checker.encode.encode import Unfit
+from weaklink.checker.calls import Unfit, name_of
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.zookeeper.replay import ANY_VERSION, split
 from weaklink.checker.zookeeper.request import BY_TREE, READ, Request, what

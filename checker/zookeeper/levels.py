@@ -19,7 +19,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.encode.encode import Unfit
+from weaklink.checker.calls import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister

@@ -21,7 +21,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.encode.encode import Unfit
+from weaklink.checker.calls import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.violation import Rule, Violation, result_of

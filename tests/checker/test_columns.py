@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from tests.seeds import Seeds
 from weaklink import MODELS
+from weaklink.checker.calls import Unfit
 from weaklink.checker.encode.by_columns import by_columns
-from weaklink.checker.encode.encode import Unfit, encode, meaningless, one_by_one
+from weaklink.checker.encode.encode import encode, meaningless, one_by_one
 from weaklink.checker.encode.kinds import Coded, Objects
 from weaklink.checker.encode.tasks import FOREVER, Encoded, Task, Tasks, columns, until
 from weaklink.checker.encode.values import Numbers, prepare

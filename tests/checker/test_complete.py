@@ -24,7 +24,8 @@ from tests.checker.transactions import database
 from tests.seeds import Seeds
 from weaklink import MODELS, Linearizable, Transactions
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.encode.encode import Unfit, encode
+from weaklink.checker.calls import Unfit
+from weaklink.checker.encode.encode import encode
 from weaklink.checker.linearizable import division
 from weaklink.checker.workloads.counter import Counter
 from weaklink.checker.workloads.queues import UnorderedQueue
