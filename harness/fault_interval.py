@@ -15,7 +15,7 @@ from weaklink.harness.history import History
 from weaklink.harness.op import WATCH, Op
 
 KILL = "kill"
-REIGN = "epoch"  # the kind of a band that is no fault: who led, or was where in a chain
+REIGN = "epoch"  # the kind of an interval that is no fault: who led, or was where in a chain
 LEADING = ("leader", "head", "tail")  # roles that are named in it
 OF_NODES = frozenset({*LEADING, "middle", "follower", "candidate", "spare"})  # not of managers
 
@@ -109,8 +109,8 @@ def _target(value: Any) -> str:
     return targets if isinstance(targets, str) else ""
 
 
-def bands(history: History) -> list[FaultInterval]:
-    """The faults that were in force, by start. Faults that were skipped have no band.
+def intervals(history: History) -> list[FaultInterval]:
+    """The faults that were in force, by start. Those that were skipped are left out.
 
     An end op ends every open fault of its kind and package; one that names nodes only those that
     hit one of them. A fault without an end runs to the end of the history.
@@ -131,20 +131,20 @@ def bands(history: History) -> list[FaultInterval]:
             nodes = set(event.nodes)
             starts = open_.pop(name, [])
             open_[name] = [s for s in starts if nodes and nodes.isdisjoint(s.nodes or nodes)]
-            faults += [_band(start, end, True) for start in starts if start not in open_[name]]
+            faults += [_interval(start, end, True) for start in starts if start not in open_[name]]
     last = max((op.time for op in history.ops), default=0)
-    faults += [_band(start, last, False) for starts in open_.values() for start in starts]
+    faults += [_interval(start, last, False) for starts in open_.values() for start in starts]
     return sorted(faults, key=lambda b: (b.start, b.kind, b.package, b.end))
 
 
-def _band(event: Event, end: Nanos, ended: bool) -> FaultInterval:
+def _interval(event: Event, end: Nanos, ended: bool) -> FaultInterval:
     kind = kind_of(event.f)
     name = kind.name if kind else event.kind
     start = event.asked if event.done is None else event.done
-    band = FaultInterval(
+    one = FaultInterval(
         name, event.package, "", start, max(start, end), ended, event.target, event.f, event.nodes
     )
-    return replace(band, label=f"{band.name} {event.shape}".strip())
+    return replace(one, label=f"{one.name} {event.shape}".strip())
 
 
 class Minority(Struct, frozen=True):
@@ -202,8 +202,8 @@ def taken_out(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
 
 
 def reigns(history: History) -> list[FaultInterval]:
-    """A band for each epoch of each group: who led, or was head and tail of a chain, as nodes
-    reported it. Nodes that tell no epoch get a band for each change of who says that it leads."""
+    """An interval for each epoch of each group: who led, or was head and tail of a chain, as nodes
+    reported it. Nodes that tell no epoch get one for each change of who says that it leads."""
     lines = [(op, role) for op in history.ops if (role := role_of(op)) is not None]
     if not any(epoch for _, (_, epoch, _) in lines):
         return _claims(history, [(op, name) for op, (name, _, _) in lines])
@@ -218,7 +218,7 @@ def reigns(history: History) -> list[FaultInterval]:
             old[2].setdefault(name, str(op.node))
     epochs += [_reign(group, last, history.end) for group, last in now.items()]
     several = len(now) > 1
-    group_is = "group" if any("leader" in band.label for band in epochs) else "chain"
+    group_is = "group" if any("leader" in one.label for one in epochs) else "chain"
     epochs = [
         replace(b, label=f"{group_is} {b.package}, {b.label}") if several else b for b in epochs
     ]
@@ -230,7 +230,7 @@ def _claims(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInte
     ends there, and goes on after its restart unless it has another role by then."""
     if not roles:
         return []
-    downs = [fault for fault in bands(history) if OUT.get(fault.f) == "down"]
+    downs = [fault for fault in intervals(history) if OUT.get(fault.f) == "down"]
     times = {op.time for op, _ in roles} | {t for down in downs for t in (down.start, down.end)}
     found: list[FaultInterval] = []
     said: dict[str, str] = {}
@@ -273,17 +273,17 @@ def _reign(group: int, of: tuple[int, Nanos, dict[str, str]], end: Nanos) -> Fau
 
 
 def background(history: History) -> list[FaultInterval]:
-    """The bands to see an anomaly against: faults, and who led."""
-    return [*bands(history), *reigns(history)]
+    """The intervals to see an anomaly against: faults, and who led."""
+    return [*intervals(history), *reigns(history)]
 
 
-def faults_of(bands: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """The bands of faults, without those of epochs."""
-    return [band for band in bands if band.kind != REIGN]
+def faults_of(known: Sequence[FaultInterval]) -> list[FaultInterval]:
+    """The intervals of faults, without those of epochs."""
+    return [one for one in known if one.kind != REIGN]
 
 
 def fault_words(
-    bands: Sequence[FaultInterval],
+    known: Sequence[FaultInterval],
     start: Nanos,
     end: Nanos,
     since: Nanos | None = None,
@@ -293,13 +293,13 @@ def fault_words(
     `node`: the fault in force then that began last, if possible one that hit this node, the last
     restart of a node after `since`, which may have lost what it held, and the last epoch that began
     after `since`; "" for none."""
-    during = [band for band in faults_of(bands) if band.start <= end and band.end >= start]
-    fault = max(during, key=lambda band: (node in band.nodes, band.start), default=None)
+    during = [one for one in faults_of(known) if one.start <= end and one.end >= start]
+    fault = max(during, key=lambda one: (node in one.nodes, one.start), default=None)
     since = start if since is None else since
-    ended = [b for b in bands if b.kind == KILL and b.ended and since < b.end <= end]
-    down = max(ended, key=lambda band: band.end, default=None)
-    begun = [band for band in bands if band.kind == REIGN and since < band.start <= end]
-    epoch = max(begun, key=lambda band: band.start, default=None)
+    ended = [b for b in known if b.kind == KILL and b.ended and since < b.end <= end]
+    down = max(ended, key=lambda one: one.end, default=None)
+    begun = [one for one in known if one.kind == REIGN and since < one.start <= end]
+    epoch = max(begun, key=lambda one: one.start, default=None)
     phrases = [f"{show(end - fault.start)} after {fault.label}"] if fault and fault != down else []
     if down:
         nodes = down.label.removeprefix(down.name).strip() or "a node"
@@ -309,14 +309,14 @@ def fault_words(
 
 
 def around_acknowledgement(
-    bands: Sequence[FaultInterval], time: Nanos, node: str | UnsetType = UNSET
+    known: Sequence[FaultInterval], time: Nanos, node: str | UnsetType = UNSET
 ) -> tuple[str, Nanos | None]:
     """The end of a sentence about something that was acknowledged at this time, and then lost: the
     fault in force then and the next one, since either may be the cause; and when the next began."""
-    faults = faults_of(bands)
-    during = [band for band in faults if band.start <= time <= band.end]
-    fault = max(during, key=lambda band: (node in band.nodes, band.start), default=None)
-    later = min((b for b in faults if b.start > time), key=lambda band: band.start, default=None)
+    faults = faults_of(known)
+    during = [one for one in faults if one.start <= time <= one.end]
+    fault = max(during, key=lambda one: (node in one.nodes, one.start), default=None)
+    later = min((b for b in faults if b.start > time), key=lambda one: one.start, default=None)
     phrases = [f"{show(time - fault.start)} after {fault.label}"] if fault else []
     phrases += [f"{show(later.start - time)} before {later.label}"] if later else []
     return f", {' and '.join(phrases)}" if phrases else "", later.start if later else None

@@ -183,14 +183,14 @@ def _check(history: History, model: str, *, explain: bool) -> Result:
 
 def _explained(measured: Measured, history: History, model: str, folder: Path) -> Measured:
     """Add what explaining takes: a check with explanation, less one without."""
-    from weaklink.harness.fault_interval import bands
+    from weaklink.harness.fault_interval import intervals
     from weaklink.harness.report.anomaly import draw
 
     result, took = _timed(lambda: _check(history, model, explain=True))
     anomaly = result.anomalies[0]
     calls = {call.invoke.index: call for call in history.calls}
     _, drawn = _timed(
-        lambda: draw(folder / "x.svg", anomaly, calls, bands(history), title="bench", png=False)
+        lambda: draw(folder / "x.svg", anomaly, calls, intervals(history), title="bench", png=False)
     )
     return replace(
         measured,

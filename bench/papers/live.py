@@ -10,7 +10,7 @@ from itertools import pairwise
 from typing import Any
 
 from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     FIGURE,
@@ -97,7 +97,7 @@ WRITES = ("create", "delete", "setData")
 
 def _zookeeper(lab: Lab) -> Measurement:
     run = lab.live("claims/live-zookeeper")
-    faults = {fault.target: fault for fault in bands(run.history) if fault.kind == "kill"}
+    faults = {fault.target: fault for fault in intervals(run.history) if fault.kind == "kill"}
     _draw(lab, "live-zookeeper.png", run, {"reads": READS, "writes": WRITES})
     before = _rate(run, SECOND, 3 * SECOND)
     shares = {
@@ -156,7 +156,7 @@ def _draw(lab: Lab, name: str, run: Run, kinds: Mapping[str, Sequence[str]]) -> 
             line = series(run, fs, STEP, end)
             axes.plot(*zip(*line, strict=True), "-", color=colours[kind], lw=1.2, label=kind)
             top = max(top, *(rate for _, rate in line))
-        for fault in bands(run.history):
+        for fault in intervals(run.history):
             if fault.kind == "kill" and fault.start < end:
                 axes.axvspan(
                     fault.start / SECOND, fault.end / SECOND, color="#E9A4A0", alpha=0.35, lw=0

@@ -43,7 +43,7 @@ from weaklink.checker.spans import Span, union, without
 from weaklink.checker.violation import Rule, Violation, counted, edge, in_all, result_of, who, zxid
 from weaklink.harness.clock import Nanos, duration, show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INFO, WATCH
 
@@ -439,7 +439,7 @@ def excuses(
     """When a recipe need not go on (see Progress): for one key, since a client that ended was
     concerned with one only. A new leader gives each session its whole time again, so a fault before
     a session has run out makes it longer."""
-    faults = bands(history)
+    faults = intervals(history)
     spans = [(fault.start, fault.end + after) for fault in faults]
     name = name_of(key)
     for op in history.ops:

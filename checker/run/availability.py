@@ -12,9 +12,9 @@ from weaklink.checker.run.served import ANYWHERE, Clients, not_served_again
 from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.harness.clock import SECOND, Nanos, duration, show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import History
-from weaklink.harness.unavailability import Outage, Stall, outages, stalls
+from weaklink.harness.outage import Outage, Stall, outages, stalls
 
 PATIENCE = 5 * SECOND  # for a system to serve clients again, at least
 
@@ -45,7 +45,7 @@ class Availability:
         oks = sorted(call.end for call in history.calls if call.is_ok)
         if not oks:
             return Result(UNKNOWN, "no operation was answered ok", {"ok": 0})
-        faults = bands(history)
+        faults = intervals(history)
         around_faults = stalls(history, faults)
         worst = max(outages(history), key=lambda o: o.length, default=Outage(0, 0))
         data: dict[str, Any] = {

@@ -10,7 +10,7 @@ from weaklink.checker.run.served import READS
 from weaklink.checker.spans import Span, union
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Checker, Result
 from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.fault_interval import Minority, bands, minorities
+from weaklink.harness.fault_interval import Minority, intervals, minorities
 from weaklink.harness.history import History
 from weaklink.harness.plan.model import Require
 
@@ -80,7 +80,7 @@ class Required:
 
     def _idle_faults(self, history: History) -> list[str]:
         """Kinds of fault during which too little came out ok."""
-        faults = bands(history)
+        faults = intervals(history)
         without = minorities(faults, self._nodes)
         need = self._require.during_faults
         oks = sorted(call.end for call in history.calls if call.is_ok)

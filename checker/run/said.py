@@ -30,7 +30,7 @@ from weaklink.harness.assertion import (
 )
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import Budget, Checker, Quote, Result
-from weaklink.harness.fault_interval import bands, events, fault_words, role_of
+from weaklink.harness.fault_interval import events, fault_words, intervals, role_of
 from weaklink.harness.history import History
 from weaklink.harness.op import ASSERTION, LOGGED, NO_TERM, Op
 
@@ -219,7 +219,7 @@ def _result(
 def _in_full(history: History, quote: Quote, *later: Quote) -> Quote:
     """A quote with its time, the fault in force then, and the other nodes that said the same."""
     when = f" at {show(quote.time)}" if quote.time else " while the nodes started"
-    when += fault_words(bands(history), quote.time, quote.time, node=quote.node)
+    when += fault_words(intervals(history), quote.time, quote.time, node=quote.node)
     others = [f"the same on {', '.join(one.node for one in later)}"] * bool(later)
     sentence = quote.sentence + when * history.timed
     return replace(quote, sentence=sentence, lines=(*quote.lines, *others))

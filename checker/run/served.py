@@ -10,7 +10,7 @@ from weaklink.checker.calls import grouped
 from weaklink.checker.violation import Rule, Violation
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.fault_interval import bands, events
+from weaklink.harness.fault_interval import events, intervals
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL, OK
 
@@ -75,7 +75,7 @@ def not_served_again(history: History, clients: Clients, patience: Nanos) -> Vio
 
     Only what was tried often enough is judged, from `patience` (ns) after the last fault on.
     """
-    faults = bands(history)
+    faults = intervals(history)
     if not all(fault.ended for fault in faults):
         return None
     over = max((fault.end for fault in faults), default=0)

@@ -34,7 +34,7 @@ from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison
 from weaklink.checker.zookeeper.watch import Watches, watch_rules
 from weaklink.harness.clock import MS, show
 from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.fault_interval import FaultInterval, bands
+from weaklink.harness.fault_interval import FaultInterval, intervals
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 
@@ -90,7 +90,7 @@ def _by_zxids(
     log, watches = known.log, Watches(history, known.requests)
     replay = Replay(watches.paths, by_creates=by_creates)
     comparison = Comparison(known, replay)
-    jumps = [fault for fault in bands(history) if fault.kind == "clock"]
+    jumps = [fault for fault in intervals(history) if fault.kind == "clock"]
     violations: list[Violation] = []
     lacks = None
     for rules in (  # generators: each is only run in its turn, and the last two need the replay

@@ -21,7 +21,7 @@ from weaklink.harness.build import system_name
 from weaklink.harness.clock import MS, SECOND, Nanos, duration
 from weaklink.harness.contracts.checker import INVALID, Anomaly, Result, quoted
 from weaklink.harness.contracts.nemesis import kind_of
-from weaklink.harness.fault_interval import OUT, Event, FaultInterval, bands, events, taken_out
+from weaklink.harness.fault_interval import OUT, Event, FaultInterval, events, intervals, taken_out
 from weaklink.harness.history import Call, History
 from weaklink.harness.node_log import LogLine, log_lines
 from weaklink.harness.op import OK, WATCH
@@ -167,7 +167,7 @@ def write(
     details = "\n".join([details, *quoted(quotes, details)])
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
     time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
-    faults, trail = bands(history), load_trail(folder)
+    faults, trail = intervals(history), load_trail(folder)
     before, done = [fault for fault in faults if fault.start <= time], events(history)
     facts = f"{system_name(plan)}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
     brief = Brief(

@@ -12,11 +12,11 @@ from msgspec import Struct
 from weaklink.harness.clock import MS, SECOND, show
 from weaklink.harness.fault_interval import FaultInterval, faults_of
 from weaklink.harness.history import Call, History
+from weaklink.harness.outage import Outage, Stall, stalls
 from weaklink.harness.report.canvas import OUTCOME_WORDS, drawing, save
 from weaklink.harness.report.colour import OUTCOME_COLOURS
 from weaklink.harness.report.panels import label, panels
 from weaklink.harness.report.words import clean, several
-from weaklink.harness.unavailability import Outage, Stall, stalls
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -12,7 +12,7 @@ from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Result
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, Variant
 from weaklink.harness.error import WeaklinkError, shortened
-from weaklink.harness.fault_interval import bands, minorities
+from weaklink.harness.fault_interval import intervals, minorities
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, Op
 from weaklink.harness.outcome import Judged
@@ -141,7 +141,7 @@ def unable(history: History, nodes: Sequence[NodeId]) -> list[str]:
     oks = sorted(op.time for op in history.ops if op.type == OK)
     times = [
         time
-        for time in minorities(bands(history), nodes)
+        for time in minorities(intervals(history), nodes)
         if time.end - time.start >= BRIEF
         and bisect_left(oks, time.start) == bisect_right(oks, time.end)
     ]

@@ -19,6 +19,7 @@ from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.fault_interval import Event
 from weaklink.harness.history import History
 from weaklink.harness.message_log import FILE as MESSAGES
+from weaklink.harness.outage import stalls
 from weaklink.harness.outcome import Judged, called, finding, headline
 from weaklink.harness.plan.model import Plan, hosts_in_words
 from weaklink.harness.report.colour import band_colour
@@ -27,7 +28,6 @@ from weaklink.harness.report.notes import INVARIANTS, SAID, cause_in, follows, i
 from weaklink.harness.report.panels import bands, events
 from weaklink.harness.report.words import at_time, clean, show_value, visible
 from weaklink.harness.store import BRIEF, write_whole
-from weaklink.harness.unavailability import stalls
 
 if TYPE_CHECKING:
     from jinja2 import Environment

@@ -127,7 +127,7 @@ def _shown(event: Event) -> Event:
 
 def bands(history: History) -> list[FaultInterval]:
     """The faults that were in force, by start, in words fit to be drawn."""
-    return [replace(band, label=clean(band.label)) for band in fault_interval.bands(history)]
+    return [replace(band, label=clean(band.label)) for band in fault_interval.intervals(history)]
 
 
 def background(history: History) -> list[FaultInterval]:

@@ -12,11 +12,11 @@ from weaklink.harness.clock import SECOND
 from weaklink.harness.fault_interval import FaultInterval
 from weaklink.harness.history import History
 from weaklink.harness.op import OK
+from weaklink.harness.outage import PAUSE
 from weaklink.harness.report.canvas import OUTCOME_WORDS, drawing, save
 from weaklink.harness.report.colour import OUTCOME_COLOURS
 from weaklink.harness.report.latency import Kind, kinds
 from weaklink.harness.report.panels import label, panels
-from weaklink.harness.unavailability import PAUSE
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -21,11 +21,11 @@ from weaklink import (
 from weaklink.checker.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Checker, Result
 from weaklink.harness.contracts.protocol import Dump
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import History
+from weaklink.harness.outage import Outage, longest
 from weaklink.harness.own_module import own
 from weaklink.harness.plan.model import Require
-from weaklink.harness.unavailability import Outage, longest
 
 
 def judge(it: Checker, history: History) -> Result:
@@ -399,7 +399,7 @@ def test_bands_overlap_by_package_and_run_to_the_end() -> None:
     history = merged(
         cut(0, 10, "a"), cut(5, 20, "b"), fault(15, "kill", fault="kill", state="installed")
     )
-    assert [(b.label, b.start // MS, b.end // MS, b.ended) for b in bands(history)] == [
+    assert [(b.label, b.start // MS, b.end // MS, b.ended) for b in intervals(history)] == [
         ("partition [n1] | [n2]", 1, 11, True),
         ("partition [n1] | [n2]", 6, 21, True),
         ("kill", 16, 21, False),

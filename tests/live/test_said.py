@@ -14,7 +14,7 @@ import pytest
 import weaklink
 from weaklink.harness.build import load_plan
 from weaklink.harness.commands.report import judge_again
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.run import run_plan
 from weaklink.harness.store import load_run
@@ -47,7 +47,7 @@ def talkers(mood: str) -> dict[str, Any]:
 def assert_is_broken(run: RunResult) -> None:
     """Both the log and the assertion are of n2's first restart, and are judged alike later."""
     assert run.folder
-    kill = bands(load_run(run.folder).history)[0]
+    kill = intervals(load_run(run.folder).history)[0]
     again = judge_again(run.folder, None).judged
     for name in ("logs", "assertions"):
         [quote] = run.results[name].quotes

@@ -16,7 +16,7 @@ from anomalies_by_hand import Builder, crowd, stale_read
 from weaklink import check
 from weaklink.harness.clock import MS
 from weaklink.harness.contracts.checker import Anomaly
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import History
 from weaklink.harness.op import INFO
 from weaklink.harness.report import explorer
@@ -51,7 +51,7 @@ class Reader(HTMLParser):
 
 
 def page(history: History, anomaly: Anomaly) -> str:
-    source = explorer.source(history, index_calls(history), bands(history))
+    source = explorer.source(history, index_calls(history), intervals(history))
     return render(explorer.Place("Not linearizable", Path("x.html")), anomaly, source)
 
 

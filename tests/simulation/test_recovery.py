@@ -9,7 +9,7 @@ import pytest
 
 from weaklink.harness.build import load_plan
 from weaklink.harness.clock import MS, SECOND
-from weaklink.harness.fault_interval import bands
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import History
 from weaklink.harness.run import run_plan
 from weaklink.harness.store import load_run
@@ -36,7 +36,7 @@ def last_reads(history: History, node: str) -> list[int]:
         if call.completion is not None and call.completion.type == "ok"
         if call.invoke.f == "read" and call.completion.node == node
     ]
-    found = bands(history)
+    found = intervals(history)
     return [max((t - b.start for t in times if b.start <= t <= b.end), default=0) for b in found]
 
 

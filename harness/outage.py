@@ -105,7 +105,7 @@ class Stall(Struct, frozen=True):
 def stalls(history: History, faults: Sequence[FaultInterval]) -> list[Stall]:
     """A Stall for each fault."""
     each = outages_of_each(history)
-    edges = sorted({time for band in faults for time in (band.start, band.end)})
+    edges = sorted({time for fault in faults for time in (fault.start, fault.end)})
 
     def around(time: Nanos) -> dict[str, Outage]:
         i = bisect_right(edges, time)
