@@ -32,7 +32,6 @@ from weaklink.harness.exit_code import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, EXIT_W
 from weaklink.harness.history import History
 from weaklink.harness.op import OK
 from weaklink.harness.own_module import own
-from weaklink.harness.readers.etcd import is_report, opened
 from weaklink.harness.readers.names import Names
 from weaklink.harness.readers.notes import notes
 from weaklink.harness.report.text import lines, summary
@@ -72,7 +71,7 @@ class Terms(Struct, frozen=True):
     unique: bool = False
     cas_mismatch: bool = False
     options: dict[str, Any] = {}
-    columns: str = ""
+    columns: Names | None = None
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):
@@ -114,7 +113,7 @@ def terms(
         raise UserError(f"--level: only with --model {' or '.join(TRANSACTIONS)}")
     model, options = _asked(f"{model}:{level}" if level else model, initial, allow)
     _find_model(model, options)
-    Names(columns)  # so that a mistake is said once, and not for each file
+    names = Names(columns) if columns else None
     if model == ZOOKEEPER and split:
         raise UserError("--split: zookeeper judges all znodes as one object")
     plain = model.removeprefix(JEPSEN).partition(":")[0]
@@ -136,7 +135,7 @@ def terms(
     time = duration_of("--bound", bound) if bound else None
     limit, memory = duration_of("--time-limit", time_limit), _memory_limit(memory_limit)
     how = Terms(model, limit, memory, split, time, versions, jobs or cores(), unique, cas_mismatch)
-    return replace(how, options=options, columns=columns)
+    return replace(how, options=options, columns=names)
 
 
 def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, Any]]:
@@ -258,17 +257,27 @@ def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, j
     return worst_across(
         [
             _check_report(name, limit, memory, json=json)
-            if is_report(Path(name))
+            if _is_report(Path(name))
             else check_run(name, limit, json=json)
             for name in names
         ]
     )
 
 
+def _is_report(path: Path) -> bool:
+    """Whether this is a report of etcd. Its reader is slow to import, and no file is a report."""
+    if not path.is_dir():
+        return False
+    from weaklink.harness.readers.etcd import is_report
+
+    return is_report(path)
+
+
 def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) -> int:
     """Judge a report of etcd's robustness tests, and say so; the exit code."""
     from weaklink.checker.budget import advised, default_budget
     from weaklink.checker.etcd.replay import judge, places
+    from weaklink.harness.readers.etcd import opened
 
     begun = time.perf_counter()
     try:
@@ -370,7 +379,7 @@ def _assumptions(result: Result) -> list[str]:
 def _path(file: str) -> Path:
     """The file or folder itself; else the run of that name, where there is one."""
     path = Path(file)
-    if is_report(path):
+    if _is_report(path):
         raise UserError(f"{file}: a report of etcd is judged by etcd's promises: leave out --model")
     if path.exists():
         return path

@@ -73,7 +73,7 @@ def load(
     format: str | None = None,
     *,
     split_key: bool = False,
-    columns: str | Path = "",
+    columns: str | Path | Names | None = None,
 ) -> History:
     """The history in a file, or in a run's folder.
 
@@ -108,7 +108,8 @@ def load(
         raise UserError(f"unknown format {format!r}: {nearest(format, FORMATS)}")
     if format in ("csv", "spans"):
         read = read_csv if format == "csv" else read_spans
-        events, taken = rows_of(read(_text(data, str(path)), str(path)), Names(columns))
+        names = columns if isinstance(columns, Names) else Names(columns or "")
+        events, taken = rows_of(read(_text(data, str(path)), str(path)), names)
         history = _history(events, str(path), split_key)
         history.taken = tuple(taken)
         return history
