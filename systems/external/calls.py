@@ -15,15 +15,15 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.op import Op, invoke, ok
 from weaklink.harness.promise import EXIT
 from weaklink.systems.external.clients.answer import Refused, Unsure
-from weaklink.systems.external.clients.http import ByHttp, Http, connection
+from weaklink.systems.external.clients.http import ByHttp, Http
 from weaklink.systems.external.clients.redis import ByRedis
 from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.template import filled, picked, words_of, written
+from weaklink.systems.external.clients.transport import Connection
 from weaklink.systems.external.forming import run
 
 HTTP, SQL, REDIS, RUN = "http", "sql", "redis", "run"  # what a service may be asked in
 LIMIT = 5.0  # seconds for an answer to a question
-PORT = "client"
 
 
 class Target(Struct, frozen=True):
@@ -83,7 +83,7 @@ class Call(Http, frozen=True, forbid_unknown_fields=True):
 
     async def open(self, f: str, target: Target, known: Mapping[str, Any]) -> Client:
         """A client who makes this call."""
-        return await self._way(f, target.url, known).open(target.place, PORT)
+        return await self._way(f, target.url, known).open(target.place)
 
     async def answer(self, target: Target, words: Mapping[str, Any]) -> Any:
         """What it is answered as a question, in terms of JSON: rows of SQL, the reply of Redis,
@@ -99,7 +99,7 @@ class Call(Http, frozen=True, forbid_unknown_fields=True):
                 return str(error)
             return None if self.value == EXIT else value_of(said.encode())
         if self.kind == HTTP:
-            async with connection(target.place, limit=LIMIT) as http:
+            async with Connection(target.place, limit=LIMIT) as http:
                 got = await http.request(**self._http().sent(words))
                 if self.is_expected(got.status_code):
                     return None
@@ -108,7 +108,7 @@ class Call(Http, frozen=True, forbid_unknown_fields=True):
         way = self._way("get", target.url, words)
         if isinstance(way, BySql):
             return await way.rows(target.place, words)
-        client = await way.open(target.place, PORT)
+        client = await way.open(target.place)
         try:
             return (await client.invoke(invoke("get", dict(words)))).value
         finally:

@@ -22,9 +22,10 @@ from weaklink.harness.contracts.database import Place, value_of
 from weaklink.harness.error import WorldError
 from weaklink.harness.op import OK, Op, invoke
 from weaklink.systems.external.asking import Asking, asking
-from weaklink.systems.external.clients.http import Http, connection
+from weaklink.systems.external.clients.http import Http
 from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.template import BASE64, filled
+from weaklink.systems.external.clients.transport import Connection
 
 Pairs = tuple[tuple[int, int], ...]  # keys and values
 
@@ -163,13 +164,13 @@ LIMIT = 3.0  # seconds for a way that is no way of this program
 async def guess(place: Place) -> Found | None:
     """How the program at this node is asked; None where no way works."""
     try:
-        async with connection(place, limit=1.0) as http:
-            await http.get("/")
+        async with Connection(place, limit=1.0) as http:
+            await http.request("GET", "/")
     except httpx.HTTPError as error:  # no answer, or none of HTTP's
         by_lines = await _first_that_works(BY_LINES, place)
         if by_lines or isinstance(error, httpx.TimeoutException):  # each way would take as long
             return by_lines
-    async with connection(place, limit=1.0) as http:
+    async with Connection(place, limit=1.0) as http:
         for _ in range(ROUNDS):
             for number, (reads, write) in enumerate(_usual()):
                 if call := await _http(http, reads, write, pairs(number)):
@@ -217,7 +218,7 @@ def _request(method: str, path: str, body: Mapping[str, Any]) -> Mapping[str, An
 
 
 async def _http(
-    http: httpx.AsyncClient, reads: Sequence[str], write: Mapping[str, Any], written: Pairs
+    http: Connection, reads: Sequence[str], write: Mapping[str, Any], written: Pairs
 ) -> dict[str, Any] | None:
     """Requests that read and write, where what is written so is read at one of the paths."""
     (key, value), *_ = written
@@ -227,10 +228,10 @@ async def _http(
         if not done.is_success:
             return None
         for path in reads:
-            read = await http.get(filled(path, words, in_url=True))
+            read = await http.request("GET", filled(path, words, in_url=True))
             way = next(_ways(value_of(read.content.strip()), value), None)
             if way is not None and read.is_success:
-                absent = await http.get(filled(path, {"key": NEVER}, in_url=True))
+                absent = await http.request("GET", filled(path, {"key": NEVER}, in_url=True))
                 where = {"value": way} if way else {}
                 asks = {"get": path, **where, "missing": absent.status_code}
                 return {"read": asks, "write": write}
@@ -263,7 +264,7 @@ async def _works(found: Found, place: Place, written: Pairs) -> bool:
         await BySql(spec.sql).prepare(place)
     if "after" in found.options:
         after = msgspec.convert(found.options["after"], Http)
-        async with connection(place, limit=1.0, headers=spec.headers) as http:
+        async with Connection(place, limit=1.0, headers=spec.headers) as http:
             with suppress(httpx.HTTPError):  # the next step says whether it is there
                 await http.request(**after.sent({}))
     return await put(found, place, written) and await holds(found, place, written) is True
@@ -289,7 +290,7 @@ async def _asked(
     found: Found, place: Place, f: str, asked: Sequence[tuple[int, Any]]
 ) -> Sequence[Op]:
     """What comes of this operation at a node, for these keys and values."""
-    client = await asking(msgspec.convert(found.options["client"], Asking)).open(place, "client")
+    client = await asking(msgspec.convert(found.options["client"], Asking)).open(place)
     try:
         return [await client.invoke(invoke(f, v, key=k, process=0)) for k, v in asked]
     finally:
@@ -339,7 +340,7 @@ async def greeting(place: Place) -> str:
             finally:
                 writer.close()
     with suppress(httpx.HTTPError):
-        async with connection(place, limit=PAUSE) as http:
-            done = await http.put("/kv/1", json={"value": 1})
+        async with Connection(place, limit=PAUSE) as http:
+            done = await http.request("PUT", "/kv/1", json={"value": 1})
             return f"PUT /kv/1 is answered with {done.status_code}: {done.text[:60]!r}."
     return ""

@@ -41,10 +41,11 @@ from weaklink.harness.error import WorldError, nearest
 from weaklink.harness.live.hosts.probe import modules
 from weaklink.harness.settings import SCRIPTS
 from weaklink.systems.external.asking import Asking, asking
-from weaklink.systems.external.clients.http import Http, connection
+from weaklink.systems.external.clients.http import Http
 from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.template import picked, written
 from weaklink.systems.external.clients.text import Text
+from weaklink.systems.external.clients.transport import Connection
 from weaklink.systems.external.forming import Forming, run
 from weaklink.systems.external.naming import Names, arguments, written_in
 
@@ -245,7 +246,7 @@ class Program(Database):
                 written_in(field, text, words)
         if self._sql:
             try:
-                self._sql.url(example, CLIENT)
+                self._sql.url(example)
             except ValueError as error:
                 hint = "To send all clients to n1, write `node: n1` beside it"
                 raise ValueError(f"client.sql.url: {error}. {hint}") from None
@@ -350,7 +351,7 @@ class Program(Database):
         """A client that asks as the plan says."""
         self._reach = places
         assert self._ask is not None
-        return await self._ask.open(places[node], CLIENT)
+        return await self._ask.open(places[node])
 
     def url(self, place: Place) -> str:
         """What other services know a node by."""
@@ -372,7 +373,7 @@ class Program(Database):
     async def _request(self, me: Place, what: Http) -> httpx.Response:
         """The answer to a request with a node's words; raises httpx.HTTPError for a refusal."""
         place = self._places.get(what.node, me)
-        async with connection(place, CLIENT, limit=1.0, headers=self._headers) as http:
+        async with Connection(place, limit=1.0, headers=self._headers) as http:
             answer = await http.request(**what.sent(self._names.words[me.name]))
             if not what.is_expected(answer.status_code):
                 answer.raise_for_status()

@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
-import httpx
 import msgspec
 import pytest
 
@@ -26,6 +25,7 @@ from weaklink.harness.op import invoke
 from weaklink.systems.external import guess
 from weaklink.systems.external.asking import Asking, asking
 from weaklink.systems.external.clients.http import Http
+from weaklink.systems.external.clients.transport import Connection
 from weaklink.systems.external.program import Program, Spec
 
 READ = {"http": {"read": {"get": "/{key}"}}}
@@ -99,7 +99,7 @@ def done(spec: Asking, answer: bytes, f: str = "read", value: Any = None) -> Any
     async def ask() -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            client = await asking(spec).open(Place("n1", "127.0.0.1", {"client": port}), "client")
+            client = await asking(spec).open(Place("n1", "127.0.0.1", {"client": port}))
             op = await client.invoke(invoke(f, value, process=0, key=3))
             await client.close()
             return op.type, op.value if op.type == "ok" else op.error
@@ -218,10 +218,10 @@ def test_what_an_answer_by_redis_protocol_means() -> None:
 def test_a_connection_that_is_closed_at_once_leaves_a_write_open(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def closed(*_: object) -> None:  # as anyio does, if rarely
+    async def closed(*_: object) -> None:  # an error that no client expects
         raise AttributeError("'NoneType' object has no attribute 'getpeername'")
 
-    monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", closed)
+    monkeypatch.setattr(Connection, "_send", closed)
     assert done(KV, b"", "write", 7)[0] == "info"
     assert done(KV, b"")[0] == "fail"
 
@@ -308,7 +308,7 @@ def test_a_client_of_lines_may_end_and_be_replaced() -> None:
     way = asking(Asking(command=[sys.executable, "-c", code], does=["read", "write"]))
 
     async def ask() -> list[Any]:
-        client = await way.open(Place("n1", "127.0.0.1", {"client": 1}), "client")
+        client = await way.open(Place("n1", "127.0.0.1", {"client": 1}))
         ops = [await client.invoke(invoke(f, 1, process=0, key=3)) for f in ("write", "read")]
         await client.close()
         return [(op.type, op.value) for op in ops]
@@ -329,7 +329,7 @@ def test_a_client_is_open_once_its_program_reads(tmp_path: Path) -> None:
     code = "import sys, time; time.sleep(0.3); open(sys.argv[1], 'w').close(); sys.stdin.read()"
 
     async def ask() -> bool:
-        client = await lines(code, str(ready)).open(AT, "client")
+        client = await lines(code, str(ready)).open(AT)
         is_ready = ready.exists()
         await client.close()
         return is_ready
@@ -343,7 +343,7 @@ def test_a_client_is_open_once_its_program_reads(tmp_path: Path) -> None:
 )
 def test_a_client_that_cannot_start_says_so(code: str, why: str) -> None:
     with pytest.raises(WorldError, match=f"{why} before it read anything"):
-        asyncio.run(lines(code).open(AT, "client"))
+        asyncio.run(lines(code).open(AT))
 
 
 def test_a_client_that_prints_nonsense_costs_one_operation() -> None:
@@ -356,7 +356,7 @@ def test_a_client_that_prints_nonsense_costs_one_operation() -> None:
     )
 
     async def ask() -> list[Any]:
-        client = await lines(code).open(AT, "client")
+        client = await lines(code).open(AT)
         ops = [await client.invoke(invoke("read", process=0, key=3)) for _ in range(2)]
         await client.close()
         return ops
@@ -377,7 +377,7 @@ def test_one_time_out_keeps_the_program_and_two_silent_ones_replace_it() -> None
     )
 
     async def ask() -> list[int]:
-        client = await lines(code).open(AT, "client")
+        client = await lines(code).open(AT)
 
         async def pid() -> int:
             done = await client.invoke(invoke("read", process=0, key=3))

@@ -12,7 +12,7 @@ import pytest
 
 from weaklink.harness.contracts.database import Place
 from weaklink.harness.op import Op, invoke
-from weaklink.systems.external.clients.transport import Transport
+from weaklink.systems.external.clients.transport import Connection
 from weaklink.systems.external.program import Program
 
 Answer = tuple[int, str, Any]  # status, Location, JSON
@@ -160,8 +160,8 @@ def test_request_that_was_never_sent_is_told_from_one_without_an_answer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def ask(url: str) -> None:
-        async with httpx.AsyncClient(transport=Transport(), timeout=0.05) as client:
-            await client.get(url)
+        async with Connection(Place("n1", "127.0.0.1", {"client": 80}), limit=0.05) as http:
+            await http.request("GET", url)
 
     with pytest.raises(httpx.UnsupportedProtocol, match="not plain HTTP"):
         asyncio.run(ask("https://127.0.0.1/"))

@@ -131,7 +131,7 @@ def test_all_clients_can_go_to_one_node(monkeypatch: pytest.MonkeyPatch) -> None
     way = BySql({**URL, "node": "n1", "read": "select 1"}, places.get)
 
     async def ask() -> Op:
-        return await (await way.open(places["n2"], "client")).invoke(READ)
+        return await (await way.open(places["n2"])).invoke(READ)
 
     assert asyncio.run(ask()).value == 5
     assert urls == ["postgresql://me@n1:1/postgres"]

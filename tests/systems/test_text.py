@@ -46,7 +46,7 @@ def done(calls: Any, op: Op, answers: Mapping[str, str]) -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
             place = Place("n1", "127.0.0.1", {"client": port})
-            client = await asking(Asking(text=calls)).open(place, "client")
+            client = await asking(Asking(text=calls)).open(place)
             came = await client.invoke(op)
             await client.close()
             await asyncio.gather(*served)

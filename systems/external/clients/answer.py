@@ -46,8 +46,8 @@ class Way(Protocol):
     supports: frozenset[str]
     reads: frozenset[str]
 
-    async def open(self, place: Place, port: str) -> Client:
-        """A client at this port of a node."""
+    async def open(self, place: Place) -> Client:
+        """A client at a node."""
         ...
 
 
@@ -58,9 +58,9 @@ class Heard:
         self.supports, self.reads = way.supports, way.reads
         self._way, self._texts = way, Texts()
 
-    async def open(self, place: Place, port: str) -> Client:
-        """A client at this port of a node."""
-        return HeardClient(await self._way.open(place, port), self.reads, self._texts)
+    async def open(self, place: Place) -> Client:
+        """A client at a node."""
+        return HeardClient(await self._way.open(place), self.reads, self._texts)
 
 
 class HeardClient:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -24,17 +23,11 @@ from weaklink.systems.external.clients.template import (
     words_of,
     written,
 )
-from weaklink.systems.external.clients.transport import Transport
+from weaklink.systems.external.clients.transport import Connection
 
 METHODS = ("get", "put", "post", "patch", "delete")
 REDIRECTS = (301, 302, 307, 308)
 MOST_REDIRECTS = 3
-USUAL = {  # headers, as httpx sends them
-    "Accept": "*/*",
-    "Accept-Encoding": "gzip, deflate",
-    "Connection": "keep-alive",
-    "User-Agent": f"python-httpx/{httpx.__version__}",
-}
 
 
 class Http(Struct, frozen=True, forbid_unknown_fields=True):
@@ -86,22 +79,6 @@ class Http(Struct, frozen=True, forbid_unknown_fields=True):
         return {"method": method.upper(), "url": url, "headers": headers, **body}
 
 
-def connection(
-    place: Place,
-    port: str = "client",
-    limit: float | None = None,
-    headers: Mapping[str, str] | None = None,
-) -> httpx.AsyncClient:
-    """A new connection for plain HTTP, which ignores this machine's proxy settings; `limit` is in
-    seconds. It loads no certificates, which would hold up all clients for up to 70 ms."""
-    return httpx.AsyncClient(
-        base_url=f"http://{place.at(port)}",
-        timeout=limit,
-        transport=Transport(),
-        headers={name: written(text, {}) for name, text in (headers or {}).items()},
-    )
-
-
 class ByHttp:
     """Requests by operation, with `headers` that all have. `follow` says whether a client goes on
     to the node that another one names: in the header Location, or at this way in its answer; `find`
@@ -132,19 +109,17 @@ class ByHttp:
             except ValueError as error:
                 raise ValueError(f"client.http.{f}: {error}") from None
 
-    async def open(self, place: Place, port: str) -> Client:
+    async def open(self, place: Place) -> Client:
         """A client with a connection of its own."""
-        return HttpClient(self, place, port)
+        return HttpClient(self, place)
 
 
 class HttpClient:
     """A client at one node."""
 
-    def __init__(self, way: ByHttp, place: Place, port: str) -> None:
-        self._way, self._place, self._port = way, place, port
-        self._transport, self._cookies = Transport(), httpx.Cookies()
-        self._headers = httpx.Headers(USUAL)
-        self._headers.update({name: written(text, {}) for name, text in way.headers.items()})
+    def __init__(self, way: ByHttp, place: Place) -> None:
+        self._way, self._place = way, place
+        self._http = Connection(place, headers=way.headers)
 
     async def invoke(self, op: Op) -> Op:
         """Ask once. Of several requests the last says what came of the operation; one before it
@@ -192,10 +167,10 @@ class HttpClient:
         path = request["url"]
         if call.node:
             place = self._way.find(call.node) or place
-            request["url"] = f"http://{place.at(self._port)}{path}"
+            request["url"] = f"http://{place.at('client')}{path}"
         for _ in range(MOST_REDIRECTS + 1):
             try:
-                answer = await self._request(**request)
+                answer = await self._http.request(**request)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
                 raise Refused("unavailable", error_text(error)) from error
             except httpx.HTTPError as error:
@@ -215,26 +190,9 @@ class HttpClient:
             target = urlsplit(leader)
             if target.scheme and target.path.strip("/"):
                 path = target._replace(scheme="", netloc="").geturl()
-            request["url"] = f"http://{place.at(self._port)}{path}"
+            request["url"] = f"http://{place.at('client')}{path}"
         is_certain = 300 <= status < 500 and status != 408
         raise (Refused if is_certain else Unsure)(f"status-{status}", shortened(answer.text, 200))
-
-    async def _request(
-        self, method: str, url: str, headers: Mapping[str, str], **body: Any
-    ) -> httpx.Response:
-        """What an `httpx.AsyncClient` would do, which takes longer for it than many a node."""
-        request = httpx.Request(
-            method,
-            _url(f"http://{self._place.at(self._port)}", url),
-            headers=self._headers,
-            cookies=self._cookies or None,
-            **body,
-        )
-        request.headers.update(headers)
-        answer = await self._transport.handle_async_request(request)
-        if "set-cookie" in answer.headers:
-            self._cookies.extract_cookies(answer)
-        return answer
 
     def _leader(self, answer: httpx.Response) -> str:
         """Whom a node names instead of doing it, if the plan says to go there; else ""."""
@@ -248,12 +206,7 @@ class HttpClient:
 
     async def close(self) -> None:
         """Close the connection."""
-        await self._transport.aclose()
-
-
-@functools.lru_cache(1024)
-def _url(base: str, path: str) -> httpx.URL:
-    return httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
+        self._http.close()
 
 
 def _half_done(error: Refused) -> Refused | Unsure:

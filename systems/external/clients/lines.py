@@ -38,9 +38,9 @@ class ByLines:
         self.command = command
         self._words(Place("n1", "", {"client": 0}))
 
-    async def open(self, place: Place, port: str) -> Client:
+    async def open(self, place: Place) -> Client:
         """A client whose program has begun to read what it is asked. Raises WorldError."""
-        client = LinesClient(self._words(place), place, port)
+        client = LinesClient(self._words(place), place)
         try:
             await client.begin()
         except BaseException:
@@ -60,8 +60,8 @@ class LinesClient:
     """A client's process: a line of JSON in for each operation, one out. Where it ends, or says
     nothing any more, another one takes its place, and is begun at once."""
 
-    def __init__(self, command: list[str], place: Place, port: str) -> None:
-        self._command, self._place, self._port = command, place, port
+    def __init__(self, command: list[str], place: Place) -> None:
+        self._command, self._place = command, place
         self._program: _Program | None = None
         self._beginning: asyncio.Task[_Program] | None = None
         self._count = self._silent = 0
@@ -86,7 +86,7 @@ class LinesClient:
         program = self._program
         assert program is not None
         self._count += 1
-        at = {"node": self._place.name, "address": self._place.at(self._port)}
+        at = {"node": self._place.name, "address": self._place.at("client")}
         program.write({"id": self._count, **at, "f": op.f, **words_of(op)})
         self._silent += 1
         try:

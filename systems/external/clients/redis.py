@@ -38,16 +38,16 @@ class ByRedis:
             except ValueError as error:
                 raise ValueError(f"client.redis.{f}: {error}") from None
 
-    async def open(self, place: Place, port: str) -> Client:
+    async def open(self, place: Place) -> Client:
         """A client that connects when it first asks."""
-        return RedisClient(self, place, port)
+        return RedisClient(self, place)
 
 
 class RedisClient:
     """A client at one node, which asks one thing at a time."""
 
-    def __init__(self, way: ByRedis, place: Place, port: str) -> None:
-        self._way, self._place, self._port = way, place, port
+    def __init__(self, way: ByRedis, place: Place) -> None:
+        self._way, self._place = way, place
         self._connections: dict[NodeId, _Connection] = {}
 
     async def invoke(self, op: Op) -> Op:
@@ -74,7 +74,7 @@ class RedisClient:
         connection = self._connections.pop(place.name, None)
         if connection is None:
             try:
-                streams = await asyncio.open_connection(place.address, place.ports[self._port])
+                streams = await asyncio.open_connection(place.address, place.ports["client"])
             except OSError as error:
                 raise Refused("unavailable", error_text(error)) from error
             connection = _Connection(*streams)

@@ -123,7 +123,7 @@ class BySql:
         """Connect and leave again: a port that is open may belong to a server that still starts.
         Raises WorldError."""
         try:
-            (await self._session(place, "client")).close()
+            (await self._session(place)).close()
         except sql.Failed as failed:
             raise WorldError(f"no login: {failed}") from failed
 
@@ -131,29 +131,29 @@ class BySql:
         """Run what is left of `setup`. Raises WorldError."""
         while self._setup:
             try:
-                with closing(await self._session(place, "client")) as session:
+                with closing(await self._session(place)) as session:
                     await session.run(self._setup[0].replace("%", "%%"))
             except sql.Failed as failed:
                 raise WorldError(f"{failed}: {self._setup[0]}") from failed
             self._setup = self._setup[1:]
 
-    async def open(self, place: Place, port: str) -> Client:
+    async def open(self, place: Place) -> Client:
         """A client that connects when it first asks."""
         place = self._find(self.node) or place
-        return sql.SqlClient(place.name, self, lambda: self._session(place, port))
+        return sql.SqlClient(place.name, self, lambda: self._session(place))
 
     async def rows(self, place: Place, words: Mapping[str, Any]) -> list[list[Any]]:
         """What the only statement returns with these words, over a new connection. Raises
         Failed."""
         ((statement,),) = self._calls.values()
-        with closing(await self._session(place, "client")) as session:
+        with closing(await self._session(place)) as session:
             found = await session.run(statement.text, *statement.filled(words))
             return [[_plain(cell) for cell in row] for row in found or ()]
 
-    async def _session(self, place: Place, port: str) -> Session:
-        return await self._connect(self.url(place, port), place)
+    async def _session(self, place: Place) -> Session:
+        return await self._connect(self.url(place), place)
 
-    def url(self, place: Place, port: str) -> str:
+    def url(self, place: Place) -> str:
         """Where a node is reached. Raises ValueError."""
         words = {**place.ports, "node": place.name, "address": place.address}
         return written(self._url, words | {"client": place.ports[port]})

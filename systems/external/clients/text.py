@@ -74,22 +74,22 @@ class ByText:
             except ValueError as error:
                 raise ValueError(f"client.text.{f}: {error}") from None
 
-    async def open(self, place: Place, port: str) -> Client:
+    async def open(self, place: Place) -> Client:
         """A client that connects when it first asks."""
-        return TextClient(self, place, port)
+        return TextClient(self, place)
 
 
 class TextClient:
     """A client at one node, which asks one thing at a time."""
 
-    def __init__(self, way: ByText, place: Place, port: str) -> None:
-        self._way, self._place, self._port = way, place, port
+    def __init__(self, way: ByText, place: Place) -> None:
+        self._way, self._place = way, place
         self._writer: asyncio.StreamWriter | None = None
 
     async def invoke(self, op: Op) -> Op:
         """Ask once. What was taken and could not be acknowledged is told with the outcome."""
         if self._writer is None:
-            address = self._place.address, self._place.ports[self._port]
+            address = self._place.address, self._place.ports["client"]
             try:
                 self._reader, self._writer = await asyncio.open_connection(*address)
             except OSError as error:

@@ -1,62 +1,103 @@
-"""What httpx sends its requests by: a connection to each host, whose HTTP/1.1 is h11's.
+"""Plain HTTP to a node: requests and answers are httpx's, HTTP/1.1 is h11's.
 
-httpx's own way has a pool of connections, and layers for several event loops. These take most of
-the time of a short request, and there are hundreds a second, also in simulated time.
+`httpx.AsyncClient` is not used. Its pool and its layers take most of the time of a short request,
+and there are hundreds a second, also in simulated time. It also loads certificates, which would
+hold up all clients for up to 70 ms.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+import functools
+from collections.abc import Mapping
+from typing import Any, Self
+from urllib.parse import urlsplit
 
 import h11
 import httpx
 
+from weaklink.harness.contracts.database import Place
+from weaklink.systems.external.clients.template import written
+
 PIECE = 1 << 16  # bytes that are read at a time
+USUAL = {  # headers, as httpx sends them
+    "Accept": "*/*",
+    "Accept-Encoding": "gzip, deflate",
+    "Connection": "keep-alive",
+    "User-Agent": f"python-httpx/{httpx.__version__}",
+}
 
 
-class Transport(httpx.AsyncBaseTransport):
-    """Connections by host and port, on each of which there is one request at a time."""
+class Connection:
+    """Requests to the port `client` of a node, with cookies and these `headers`. Each may take
+    `limit` seconds. The machine's proxy settings are ignored, and no redirect is followed."""
 
-    def __init__(self) -> None:
-        self._connections: dict[tuple[str, int], _Connection] = {}
+    def __init__(
+        self, place: Place, limit: float | None = None, headers: Mapping[str, str] = {}
+    ) -> None:
+        self._base, self._limit = f"http://{place.at('client')}", limit
+        self._headers, self._cookies = httpx.Headers(USUAL), httpx.Cookies()
+        self._headers.update({name: written(text, {}) for name, text in headers.items()})
+        self._free: dict[tuple[str, int], _Stream] = {}  # by host and port
 
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        """The whole answer. Raises httpx.ConnectError, httpx.ConnectTimeout or
-        httpx.UnsupportedProtocol where nothing was sent, and another httpx.TransportError where
-        nobody knows."""
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *raised: object) -> None:
+        self.close()
+
+    async def request(
+        self, method: str, url: str, headers: Mapping[str, str] = {}, **body: Any
+    ) -> httpx.Response:
+        """The whole answer. `url` is a path at this node, or a whole URL; `body` is `json` or
+        `content`. Raises httpx.ConnectError, httpx.ConnectTimeout or httpx.UnsupportedProtocol
+        where nothing was sent, and another httpx.TransportError where nobody knows."""
+        cookies = self._cookies or None
+        request = httpx.Request(
+            method, _url(self._base, url), headers=self._headers, cookies=cookies, **body
+        )
+        request.headers.update(headers)
+        answer = await self._send(request)
+        if "set-cookie" in answer.headers:
+            self._cookies.extract_cookies(answer)
+        return answer
+
+    async def _send(self, request: httpx.Request) -> httpx.Response:
         if request.url.scheme != "http":  # where somebody was sent on to
             raise httpx.UnsupportedProtocol(f"{request.url} is not plain HTTP", request=request)
-        limit = request.extensions.get("timeout", {}).get("read")
         where = request.url.host, request.url.port or 80
-        connection = self._connections.pop(where, None) or _Connection()
-        if connection.is_made and connection.is_over:
-            connection.close()
-            connection = _Connection()
+        stream = self._free.pop(where, None) or _Stream()
+        if stream.is_made and stream.is_over:
+            stream.close()
+            stream = _Stream()
         try:
-            async with asyncio.timeout(limit):
-                await connection.open(request, *where)
-                answer = await connection.ask(request)
+            async with asyncio.timeout(self._limit):
+                await stream.open(request, *where)
+                return await stream.ask(request)
         except TimeoutError as error:
-            kind = httpx.ReadTimeout if connection.is_made else httpx.ConnectTimeout
+            kind = httpx.ReadTimeout if stream.is_made else httpx.ConnectTimeout
             raise kind("no answer in time", request=request) from error
         except (OSError, h11.RemoteProtocolError) as error:
             raise httpx.ReadError(str(error) or type(error).__name__, request=request) from error
         finally:  # also of one whose answer would be taken for that of the next request
-            if connection.is_free and where not in self._connections:
-                self._connections[where] = connection
+            if stream.is_free and where not in self._free:
+                self._free[where] = stream
             else:
-                connection.close()
-        return answer
+                stream.close()
 
-    async def aclose(self) -> None:
-        """Close all connections."""
-        while self._connections:
-            self._connections.popitem()[1].close()
+    def close(self) -> None:
+        """Close all that is open."""
+        while self._free:
+            self._free.popitem()[1].close()
 
 
-class _Connection:
-    """One connection."""
+@functools.lru_cache(1024)
+def _url(base: str, path: str) -> httpx.URL:
+    return httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
+
+
+class _Stream:
+    """One connection of TCP, with one request at a time."""
 
     def __init__(self) -> None:
         self._http = h11.Connection(h11.CLIENT)
