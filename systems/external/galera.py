@@ -15,6 +15,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from msgspec import json
 
 from weaklink.harness.contracts.database import (
     Client,
@@ -160,36 +163,50 @@ class Galera(sql.SqlDatabase):
 
     async def connect(self, place: Place) -> Session:
         """A connection to this node."""
-        import asyncmy
-
-        with failures():
-            try:
-                connection = await asyncmy.connect(
-                    host=place.address,
-                    port=place.ports["client"],
-                    user="weaklink",
-                    password=self._password,
-                    database="weaklink",
-                    autocommit=True,
-                    connect_timeout=1,
-                )
-            except RuntimeError as error:  # of a connection that is lost as soon as it is made
-                raise OSError(str(error)) from error
-        return Session(place.name, connection)
+        return await Session.connect(self.url(place), place)
 
 
 class Session:
-    """One connection of asyncmy."""
+    """A connection to MariaDB or MySQL, or to what speaks as they do."""
 
-    def __init__(self, node: NodeId, connection: Any) -> None:
-        self.node, self._connection = node, connection
+    def __init__(self, place: Place, connection: Any) -> None:
+        self.node, self._connection = place.name, connection
+        self.changed: int | None = None
 
-    async def run(self, statement: str, *values: str) -> Sequence[Any]:
+    @classmethod
+    async def connect(cls, url: str, place: Place) -> Session:
+        """Connect; what stands behind `?` are options of asyncmy, such as init_command. Raises
+        Failed."""
+        import asyncmy
+        from asyncmy.constants.CLIENT import FOUND_ROWS
+
+        parts = urlsplit(url)
+        with failures():
+            try:
+                connection = await asyncmy.connect(
+                    host=parts.hostname,
+                    port=parts.port or 3306,
+                    user=unquote(parts.username or "root"),
+                    password=unquote(parts.password or ""),
+                    database=unquote(parts.path.strip("/")) or None,
+                    autocommit=True,
+                    connect_timeout=sql.CONNECTING,
+                    client_flag=FOUND_ROWS,  # a row that is as it should be counts as changed
+                    **dict(parse_qsl(parts.query)),
+                )
+            except RuntimeError as error:  # of a connection that is lost as soon as it is made
+                raise OSError(str(error)) from error
+        return cls(place, connection)
+
+    async def run(self, statement: str, *values: Any) -> Sequence[Any]:
         """The rows that a statement returns. Raises Failed."""
+        plain = (str, int, float, type(None))
+        given = [v if isinstance(v, plain) else json.encode(v).decode() for v in values]
         with failures():
             async with self._connection.cursor() as cursor:
-                await cursor.execute(statement, values)
+                await cursor.execute(statement, given)
                 rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
+                self.changed = None if cursor.description else cursor.rowcount
                 return rows
 
     def close(self) -> None:

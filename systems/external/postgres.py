@@ -10,10 +10,13 @@ user who started it. It stands in files that nobody else can read.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from decimal import Decimal
 from itertools import count
 from typing import Any
+
+from msgspec import json
 
 from weaklink.harness.contracts.database import (
     Client,
@@ -38,6 +41,11 @@ UNDONE = {  # SQLSTATEs that say that the transaction was rolled back, or never 
     "40P01": "busy",  # deadlock
     "25006": "not-leader",  # read-only: a standby
     "57P03": "unavailable",  # starting, or shutting down
+}
+NUMBERS: Mapping[str, Callable[[str], Any]] = {
+    **dict.fromkeys(("int2", "int4", "int8", "oid"), int),
+    **dict.fromkeys(("float4", "float8"), float),
+    "numeric": Decimal,
 }
 LINES = """host all all 0.0.0.0/0 password
 host replication all 0.0.0.0/0 password
@@ -138,42 +146,60 @@ class Postgres(sql.SqlDatabase):
 
     async def connect(self, place: Place, isolation: str = "repeatable read") -> Session:
         """A connection to this node; standbys know no serializable."""
-        import asyncpg
-
-        with failures():
-            return Session(
-                place.name,
-                await asyncpg.connect(
-                    host=place.address,
-                    port=place.ports["client"],
-                    user="postgres",
-                    password=self._password,
-                    database="postgres",
-                    timeout=1,
-                    ssl=False,
-                    server_settings={"default_transaction_isolation": isolation},
-                ),
-            )
+        settings = {"default_transaction_isolation": isolation}
+        return await Session.connect(self.url(place), place, ssl=False, server_settings=settings)
 
 
 class Session:
-    """One connection of asyncpg."""
+    """A connection to PostgreSQL, or to what speaks as it does."""
 
-    def __init__(self, node: NodeId, connection: Any) -> None:
-        self.node, self._connection = node, connection
+    def __init__(self, place: Place, connection: Any) -> None:
+        self.node, self._connection = place.name, connection
+        self._prepared: dict[str, Any] = {}
+        self.changed: int | None = None
 
-    async def run(self, statement: str, *values: str) -> Sequence[Any]:
+    @classmethod
+    async def connect(cls, url: str, place: Place, **options: Any) -> Session:
+        """Connect, with these options of asyncpg. Raises Failed."""
+        import asyncpg
+
+        with failures():
+            return cls(place, await asyncpg.connect(url, timeout=sql.CONNECTING, **options))
+
+    async def run(self, statement: str, *values: Any) -> Sequence[Any]:
         """The rows that a statement returns. Raises Failed."""
         numbers = count(1)
+        text = re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
         with failures():
-            rows: Sequence[Any] = await self._connection.fetch(
-                re.sub("%s", lambda _: f"${next(numbers)}", statement), *values
-            )
+            if text not in self._prepared:
+                self._prepared[text] = await self._connection.prepare(text)
+            prepared = self._prepared[text]
+            kinds = [parameter.name for parameter in prepared.get_parameters()]
+            rows: Sequence[Any] = await prepared.fetch(*map(_as_kind, values, kinds))
+            said = str(prepared.get_statusmsg() or "").rpartition(" ")[2]
+            has_rows = bool(prepared.get_attributes())
+            self.changed = int(said) if said.isdecimal() and not has_rows else None
             return rows
 
     def close(self) -> None:
         """Close the connection at once."""
         self._connection.terminate()
+
+
+def _as_kind(value: Any, kind: str) -> Any:
+    """A value as asyncpg wants it for a parameter of this type.
+
+    >>> _as_kind(5, "text"), _as_kind("5", "int4"), _as_kind([5], "jsonb")
+    ('5', 5, '[5]')
+    """
+    if value is None or (kind == "bool" and isinstance(value, bool)):
+        return value
+    is_text = isinstance(value, str) and (isinstance(value, sql.Literal) or "json" not in kind)
+    text = str(value) if is_text else json.encode(value).decode()
+    try:
+        return NUMBERS[kind](text) if kind in NUMBERS else text
+    except (ValueError, ArithmeticError):
+        return value  # which the driver refuses, with its own words
 
 
 async def follows(session: Session) -> bool:

@@ -29,6 +29,7 @@ from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.op import Op, fail, info, ok
 
 READS = frozenset({"read", "elements", "r"})  # operations and parts of them that change nothing
+CONNECTING = 1  # seconds
 
 
 class Words(Struct, frozen=True):
@@ -96,13 +97,21 @@ class Failed(Exception):
         self.code = code
 
 
+class Literal(str):
+    """A text of a statement, with words in it: what is in it may be JSON."""
+
+    __slots__ = ()
+
+
 class Session(Protocol):
-    """One connection of a database's library, to `node`."""
+    """One connection of a database's library, to `node`. `changed` is how many rows the last
+    statement changed; None if it was one that returns rows."""
 
     node: NodeId
+    changed: int | None
 
-    async def run(self, statement: str, *values: str) -> Sequence[Any]:
-        """The rows that a statement returns; each %s stands for a value. Raises Failed."""
+    async def run(self, statement: str, *values: Any) -> Sequence[Any]:
+        """The rows that a statement returns. %s stands for a value, %% for %. Raises Failed."""
         ...
 
     def close(self) -> None:
@@ -146,7 +155,7 @@ class SqlDatabase(Database):
         for statement in self.tables:
             await session.run(statement)
         while self._setup:
-            await session.run(self._setup[0])
+            await session.run(self._setup[0].replace("%", "%%"))
             del self._setup[0]
 
     async def has_tables(self, session: Session) -> bool:

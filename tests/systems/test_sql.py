@@ -17,6 +17,7 @@ class Connection:
     """Holds one row, and fails at a statement."""
 
     node = "n1"
+    changed: int | None = None
 
     def __init__(self, at: str = "never", code: str | None = None) -> None:
         self.at, self.code, self.statements = at, code, list[str]()

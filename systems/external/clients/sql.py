@@ -10,13 +10,11 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from decimal import Decimal
-from itertools import count
-from typing import Any, Protocol
-from urllib.parse import parse_qsl, unquote, urlsplit
+from typing import Any
 
-from msgspec import UNSET, Struct, json
+from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.database import Client, Library, Place
+from weaklink.harness.contracts.database import Client, Place
 from weaklink.harness.error import WorldError
 from weaklink.harness.op import Op
 from weaklink.systems.external import galera, postgres, sql
@@ -34,6 +32,9 @@ from weaklink.systems.external.clients.template import (
 # Statements that are to change something. An insert may find a row and leave it, for the next one.
 CHANGES = frozenset(("update", "delete", "merge", "replace"))
 PLACES = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + WORD.pattern)  # where a word may stand
+POSTGRES = postgres.Postgres.library, postgres.Session.connect
+MYSQL = galera.Galera.library, galera.Session.connect
+DRIVERS = {"postgresql": POSTGRES, "postgres": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL}
 
 
 class Statement(Struct, frozen=True):
@@ -69,22 +70,9 @@ class Statement(Struct, frozen=True):
     def filled(self, words: Mapping[str, Any]) -> list[Any]:
         """The values with these words. Raises ValueError for a word that is not known."""
         return [
-            filled(value, words) if WORD.fullmatch(value) else Literal(written(value, words))
+            filled(value, words) if WORD.fullmatch(value) else sql.Literal(written(value, words))
             for value in self.values
         ]
-
-
-class Literal(str):
-    """A text of a statement, with words in it: what is in it may be JSON."""
-
-    __slots__ = ()
-
-
-class Session(sql.Session, Protocol):
-    """A connection. `changed` is how many rows the last statement changed; None where it was one
-    that returns rows."""
-
-    changed: int | None
 
 
 class BySql:
@@ -150,7 +138,7 @@ class BySql:
             found = await session.run(statement.text, *statement.filled(words))
             return [[_plain(cell) for cell in row] for row in found or ()]
 
-    async def _session(self, place: Place) -> Session:
+    async def _session(self, place: Place) -> sql.Session:
         return await self._connect(self.url(place), place)
 
     def url(self, place: Place) -> str:
@@ -168,7 +156,7 @@ class BySql:
         """Whether it is one statement that reads."""
         return op.f in READS and len(self._calls[op.f]) == 1
 
-    async def answer(self, session: Any, op: Op) -> Any:
+    async def answer(self, session: sql.Session, op: Op) -> Any:
         """Run the statements; the answer is what the last one returned. Raises Differs where one
         found nothing to change."""
         words, rows = words_of(op), None
@@ -216,119 +204,3 @@ def _plain(cell: Any) -> Any:
     if isinstance(cell, bytes):
         return cell.decode(errors="replace")
     return cell if cell is None or isinstance(cell, (bool, int, float, str)) else str(cell)
-
-
-# Drivers.
-
-
-class ByAsyncpg:
-    """A connection to PostgreSQL, or to what speaks as it does."""
-
-    def __init__(self, place: Place, connection: Any) -> None:
-        self.node, self._connection = place.name, connection
-        self._prepared: dict[str, Any] = {}
-        self.changed: int | None = None
-
-    @classmethod
-    async def connect(cls, url: str, place: Place) -> Session:
-        """Connect. Raises Failed."""
-        import asyncpg
-
-        with postgres.failures():
-            return cls(place, await asyncpg.connect(url, timeout=CONNECTING))
-
-    async def run(self, statement: str, *values: Any) -> Sequence[Any]:
-        """The rows that a statement returns. Raises Failed."""
-        numbers = count(1)
-        text = re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
-        with postgres.failures():
-            if text not in self._prepared:
-                self._prepared[text] = await self._connection.prepare(text)
-            prepared = self._prepared[text]
-            kinds = [parameter.name for parameter in prepared.get_parameters()]
-            rows: Sequence[Any] = await prepared.fetch(*map(_as_kind, values, kinds))
-            said = str(prepared.get_statusmsg() or "").rpartition(" ")[2]
-            has_rows = bool(prepared.get_attributes())
-            self.changed = int(said) if said.isdecimal() and not has_rows else None
-            return rows
-
-    def close(self) -> None:
-        """Close the connection at once."""
-        self._connection.terminate()
-
-
-def _as_kind(value: Any, kind: str) -> Any:
-    """A value as asyncpg wants it for a parameter of this type.
-
-    >>> _as_kind(5, "text"), _as_kind("5", "int4"), _as_kind([5], "jsonb")
-    ('5', 5, '[5]')
-    """
-    if value is None or (kind == "bool" and isinstance(value, bool)):
-        return value
-    is_text = isinstance(value, str) and (isinstance(value, Literal) or "json" not in kind)
-    text = str(value) if is_text else json.encode(value).decode()
-    try:
-        return NUMBERS[kind](text) if kind in NUMBERS else text
-    except (ValueError, ArithmeticError):
-        return value  # which the driver refuses, with its own words
-
-
-NUMBERS: Mapping[str, Callable[[str], Any]] = {
-    **dict.fromkeys(("int2", "int4", "int8", "oid"), int),
-    **dict.fromkeys(("float4", "float8"), float),
-    "numeric": Decimal,
-}
-
-
-class ByAsyncmy:
-    """A connection to MariaDB or MySQL, or to what speaks as they do."""
-
-    def __init__(self, place: Place, connection: Any) -> None:
-        self.node, self._connection = place.name, connection
-        self.changed: int | None = None
-
-    @classmethod
-    async def connect(cls, url: str, place: Place) -> Session:
-        """Connect; what stands behind `?` are options of asyncmy, such as init_command. Raises
-        Failed."""
-        import asyncmy
-        from asyncmy.constants.CLIENT import FOUND_ROWS
-
-        parts = urlsplit(url)
-        with galera.failures():
-            try:
-                connection = await asyncmy.connect(
-                    host=parts.hostname,
-                    port=parts.port or 3306,
-                    user=unquote(parts.username or "root"),
-                    password=unquote(parts.password or ""),
-                    database=unquote(parts.path.strip("/")) or None,
-                    autocommit=True,
-                    connect_timeout=CONNECTING,
-                    client_flag=FOUND_ROWS,  # a row that is as it should be counts as changed
-                    **dict(parse_qsl(parts.query)),
-                )
-            except RuntimeError as error:  # of a connection that is lost as soon as it is made
-                raise OSError(str(error)) from error
-        return cls(place, connection)
-
-    async def run(self, statement: str, *values: Any) -> Sequence[Any]:
-        """The rows that a statement returns. Raises Failed."""
-        plain = (str, int, float, type(None))
-        given = [v if isinstance(v, plain) else json.encode(v).decode() for v in values]
-        with galera.failures():
-            async with self._connection.cursor() as cursor:
-                await cursor.execute(statement, given)
-                rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
-                self.changed = None if cursor.description else cursor.rowcount
-                return rows
-
-    def close(self) -> None:
-        """Close the connection at once."""
-        self._connection.close()
-
-
-CONNECTING = 1  # seconds
-POSTGRES = Library("asyncpg", "asyncpg"), ByAsyncpg.connect
-MYSQL = Library("asyncmy", "asyncmy"), ByAsyncmy.connect
-DRIVERS = {"postgresql": POSTGRES, "postgres": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL}
