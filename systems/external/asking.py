@@ -16,6 +16,7 @@ from weaklink.systems.external.clients.lines import ByLines
 from weaklink.systems.external.clients.redis import ByRedis
 from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.text import ByText, Text
+from weaklink.systems.external.naming import Command
 
 
 class Asking(Struct, frozen=True, forbid_unknown_fields=True):
@@ -30,7 +31,7 @@ class Asking(Struct, frozen=True, forbid_unknown_fields=True):
     redis: dict[str, list[Any]] | None = None
     text: dict[str, Text | list[Text]] | None = None
     sql: dict[str, str | list[str]] | None = None
-    command: list[str] | None = None
+    command: Command | None = None
     does: list[str] = []
     headers: dict[str, str] = {}
     follow: bool | str = False

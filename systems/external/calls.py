@@ -21,6 +21,7 @@ from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.template import filled, picked, words_of, written
 from weaklink.systems.external.clients.transport import Connection
 from weaklink.systems.external.forming import run
+from weaklink.systems.external.naming import Command
 
 HTTP, SQL, REDIS, RUN = "http", "sql", "redis", "run"  # what a service may be asked in
 LIMIT = 5.0  # seconds for an answer to a question
@@ -48,7 +49,7 @@ class Call(Http, frozen=True, forbid_unknown_fields=True):
     at: str = ""
     sql: str | list[str] = ""
     redis: list[Any] = field(default_factory=list)
-    run: list[str] = field(default_factory=list)
+    run: Command = field(default_factory=list)
 
     @property
     def kind(self) -> str:

@@ -10,9 +10,10 @@ from urllib.parse import urlsplit
 
 from weaklink.harness.contracts.database import Place, Places
 from weaklink.harness.contracts.protocol import NodeId
-from weaklink.systems.external.clients.template import written
+from weaklink.systems.external.clients.template import words_at, written
 
 Words = Mapping[str, Any]
+Command = list[str | int]  # as a plan has it. No fractions: YAML would make 1.1 of 1.10
 EACH = re.compile(r"\{(each_peer|each_member)\}")
 
 
@@ -64,11 +65,10 @@ class Names:
         return written_in("member", self._member, self._own(place))
 
     def _own(self, place: Place) -> Words:
-        number = self._nodes.index(place.name) + 1
-        return {"node": place.name, "number": number, "address": place.address, **place.ports}
+        return {"node": place.name, "number": self._nodes.index(place.name) + 1, **words_at(place)}
 
 
-def arguments(field: str, command: Sequence[str], words: Words) -> list[str]:
+def arguments(field: str, command: Sequence[str | int], words: Words) -> list[str]:
     """A command with its words; an argument with {each_peer} or {each_member} is there once for
     each. Raises ValueError with the field.
 
@@ -76,9 +76,9 @@ def arguments(field: str, command: Sequence[str], words: Words) -> list[str]:
     ['x', '--join=n2:1', '--join=n3:1']
     """
     found = []
-    for argument in command:
-        each = EACH.search(argument)
-        some = [{**words, each[1]: text} for text in words[each[1]]] if each else [words]
+    for argument in map(str, command):
+        each = next((name for name in EACH.findall(argument) if name in words), "")
+        some = [{**words, each: text} for text in words[each]] if each else [words]
         found += [written_in(field, argument, one) for one in some]
     return found
 

@@ -43,11 +43,11 @@ from weaklink.harness.settings import SCRIPTS
 from weaklink.systems.external.asking import Asking, asking
 from weaklink.systems.external.clients.http import Http
 from weaklink.systems.external.clients.sql import BySql
-from weaklink.systems.external.clients.template import picked, written
+from weaklink.systems.external.clients.template import picked, words_at, written
 from weaklink.systems.external.clients.text import Text
 from weaklink.systems.external.clients.transport import Connection
 from weaklink.systems.external.forming import Forming, run
-from weaklink.systems.external.naming import Names, arguments, written_in
+from weaklink.systems.external.naming import Command, Names, arguments, written_in
 
 CLIENT = "client"  # the port to which clients come
 PORT_UNTOLD = "nothing tells a node where to listen: write {client} where it takes its port"
@@ -81,7 +81,7 @@ class Ready(Struct, frozen=True, forbid_unknown_fields=True):
 class Spec(Struct, frozen=True, forbid_unknown_fields=True):
     """What a plan says of a program."""
 
-    command: list[str]
+    command: Command
     client: Asking | None
     ports: list[str]
     files: dict[str, str]
@@ -89,10 +89,10 @@ class Spec(Struct, frozen=True, forbid_unknown_fields=True):
     member: str
     separator: str
     first: str
-    join: Http | list[str] | None
-    after: Http | list[str] | None
-    backup: list[str]
-    restore: list[str]
+    join: Http | Command | None
+    after: Http | Command | None
+    backup: Command
+    restore: Command
     ready: Ready
     role: Roles | None
     dump: Get | None
@@ -145,30 +145,10 @@ class Program(Database):
         timeout: str | float = "1s",
         wait: str | float = "30s",
     ) -> None:
+        given = {key: value for key, value in locals().items() if key in Spec.__struct_fields__}
+        given |= {"files": files or {}, "environment": environment or {}, "ready": ready or {}}
         super().__init__(nodes)
         self.timeout, self.wait = interval(timeout), interval(wait) / SECOND
-        if isinstance(command, list):  # [kv, --batch, 64]; YAML would make 1.1 of 1.10
-            command = [str(word) if type(word) is int else word for word in command]
-        given = {
-            "command": command,
-            "client": client,
-            "ports": ports,
-            "files": files or {},
-            "environment": environment or {},
-            "member": member,
-            "separator": separator,
-            "first": first,
-            "join": join,
-            "after": after,
-            "backup": backup,
-            "restore": restore,
-            "ready": ready or {},
-            "role": role,
-            "dump": dump,
-            "reach": reach,
-            "url": url,
-            "restart": restart,
-        }
         try:
             spec = msgspec.convert(given, Spec)
         except msgspec.ValidationError as error:
@@ -193,7 +173,8 @@ class Program(Database):
             for f in self.supports & asked.keys()
             if not re.search(rb"\{key\b", msgspec.json.encode(asked[f]))
         )
-        texts = (*spec.command, *spec.files.values(), *spec.environment.values())
+        words = [str(word) for word in spec.command]
+        texts = (*words, *spec.files.values(), *spec.environment.values())
         is_told = any(re.search(r"\{(client|members|each_member|n\d+)\}", text) for text in texts)
         self.ports = dict(zip(spec.ports, count(7000), strict=False))
         if len(self.ports) < len(spec.ports) or CLIENT not in self.ports:
@@ -214,17 +195,14 @@ class Program(Database):
         self.stop_signal = stop_signal
         self.backs_up = bool(spec.backup and spec.restore)
         self.slow_clients = asked_by.command is not None
-        self._command = [_located(word, spec.files) for word in spec.command]
-        if not self._command:
+        if not words:
             raise ValueError("command: expected a program and its arguments")
+        self._command = _located(words, spec.files)
         self.needs = (Needed(self._command[0], ""),)
-        script = next((word for word in spec.command[1:] if not word.startswith("-")), "")
+        self.name = _name_of(words, self._command)
+        script = next((word for word in words[1:] if not word.startswith("-")), "")
         is_here = script in spec.files or _is_file(script)
         self._missing = script if Path(script).suffix in SCRIPTS and not is_here else ""
-        files = [word for word in self._command if _is_file(word)]
-        modules = [word for flag, word in pairwise(spec.command) if flag in ("-m", "-jar")]
-        by_shell = re.findall(r"\bexec ([\w./-]+)", " ".join(spec.command))
-        self.name = Path((files or modules or by_shell or self._command)[0]).stem
         if first and first not in self.nodes:
             raise ValueError(f"first: there is no node {first!r}")
         self.first = first or (self.nodes[0] if join else "")
@@ -293,10 +271,10 @@ class Program(Database):
         return self._about_backup("restore", self._spec.restore, me, places, folder, file)
 
     def _about_backup(
-        self, name: str, command: list[str], me: Place, places: Places, folder: str, file: str
+        self, name: str, command: Command, me: Place, places: Places, folder: str, file: str
     ) -> Sequence[str]:
         words = {**self._names.learn(me, places, folder), "backup": file}
-        return arguments(name, [_located(word) for word in command], words)
+        return arguments(name, _located(command), words)
 
     async def ready(self, me: Place) -> bool:
         """Whether it answers as the plan says, and is a member of the cluster. The last one to be
@@ -319,13 +297,13 @@ class Program(Database):
         )
         return not setup or await self._forming.done("client.sql.setup", setup)
 
-    async def _has_done(self, name: str, deed: Http | list[str] | None, me: Place) -> bool:
+    async def _has_done(self, name: str, deed: Http | Command | None, me: Place) -> bool:
         """Whether this has been done for a node, if there is anything to do."""
         if not deed:
             return True
         if isinstance(deed, Http):
             return await self._forming.done(f"{name} {me.name}", partial(self._request, me, deed))
-        command = arguments(name, [_located(it) for it in deed], self._names.words[me.name])
+        command = arguments(name, _located(deed), self._names.words[me.name])
         return await self._forming.done(f"{name} {me.name}", partial(run, command))
 
     async def role(self, me: Place) -> Role | None:
@@ -355,8 +333,7 @@ class Program(Database):
 
     def url(self, place: Place) -> str:
         """What other services know a node by."""
-        words = {"node": place.name, "address": place.address, **place.ports}
-        return written_in("url", self._spec.url, words)
+        return written_in("url", self._spec.url, words_at(place))
 
     @property
     def _headers(self) -> Mapping[str, str]:
@@ -416,12 +393,25 @@ def _ways(given: Any, key: str, way: str = "") -> Iterator[str]:
             yield from _ways(part, key, way)
 
 
-def _located(word: str, own: Collection[str] = ()) -> str:
-    """A file that is here, by its whole path: nodes run in folders of their own, and may have `own`
-    files of that name. A program that is installed comes before a file of its name; and it may
-    stand in an option (--config=my.conf), or in what a shell is given ("exec python3 my.py")."""
+def _name_of(command: Sequence[str], located: Sequence[str]) -> str:
+    """What a program is called: as its script, its module, or what a shell starts in the end."""
+    files = [word for word in located if _is_file(word)]
+    modules = [word for flag, word in pairwise(command) if flag in ("-m", "-jar")]
+    by_shell = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
+    return Path((files or modules or by_shell or located)[0]).stem
+
+
+def _located(command: Sequence[str | int], own: Collection[str] = ()) -> list[str]:
+    """A command in which files that are here have their whole path, since nodes run in folders of
+    their own. A node's `own` files and installed programs come before a file of their name."""
+    return [_whole(str(word), own) for word in command]
+
+
+def _whole(word: str, own: Collection[str]) -> str:
+    """One word of it. A file may also stand in an option (--config=my.conf), or in what a shell is
+    given ("exec python3 my.py")."""
     if re.search(r"\s", word):
-        return re.sub(r"(?<!\S)[\w./-]*[./][\w./-]*(?!\S)", lambda m: _located(m[0], own), word)
+        return re.sub(r"(?<!\S)[\w./-]*[./][\w./-]*(?!\S)", lambda m: _whole(m[0], own), word)
     flag, equals, value = word.partition("=") if word.startswith("-") else ("", "", word)
     is_installed = "/" not in value and shutil.which(value)
     if value in own or is_installed or not _is_file(value):

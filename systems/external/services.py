@@ -129,7 +129,7 @@ class Services(Database):
         self.nodes = tuple(self._parts[front].nodes)
         self.managers = tuple(node for node in self._of if node not in self.nodes)
         asked = self._parts[front]
-        self.supports = frozenset(self._calls) or getattr(asked, "supports", frozenset())
+        self.supports = frozenset(self._calls) or asked.supports
         self.reads = self.supports & READS if self._calls else asked.reads
         self.reads_anywhere = asked.reads_anywhere
         self.keyless = frozenset() if self._calls else asked.keyless

@@ -19,7 +19,8 @@ from weaklink.harness.error import WorldError, shortened
 from weaklink.harness.live.hosts.probe import modules, path
 from weaklink.harness.op import Op, ok
 from weaklink.systems.external.clients.answer import Refused, Unsure
-from weaklink.systems.external.clients.template import READS, words_of, written
+from weaklink.systems.external.clients.template import READS, words_at, words_of
+from weaklink.systems.external.naming import Command, arguments
 
 LONGEST = 1 << 26  # bytes of an answer
 LOOK_EVERY = 0.02  # seconds between looks whether a program has begun
@@ -30,7 +31,7 @@ MOST_SILENT = 2  # operations in a row in which nothing was heard of a program: 
 class ByLines:
     """A client in any language: a process for each client."""
 
-    def __init__(self, command: list[str], does: list[str]) -> None:
+    def __init__(self, command: Command, does: list[str]) -> None:
         if not does:
             raise ValueError("client.does: the operations of this client are missing")
         self.supports = frozenset(does)
@@ -49,11 +50,7 @@ class ByLines:
         return client
 
     def _words(self, place: Place) -> list[str]:
-        words = {"node": place.name, "address": place.address, **place.ports}
-        try:
-            return [written(word, words) for word in self.command]
-        except ValueError as error:
-            raise ValueError(f"client.command: {error}") from None
+        return arguments("client.command", self.command, words_at(place))
 
 
 class LinesClient:

@@ -25,6 +25,7 @@ from weaklink.systems.external.clients.template import (
     WORD,
     example,
     filled,
+    words_at,
     words_of,
     written,
 )
@@ -143,8 +144,7 @@ class BySql:
 
     def url(self, place: Place) -> str:
         """Where a node is reached. Raises ValueError."""
-        words = {**place.ports, "node": place.name, "address": place.address}
-        return written(self._url, words | {"client": place.ports[port]})
+        return written(self._url, words_at(place))
 
     # --- sql.Speech
 

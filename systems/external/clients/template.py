@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from msgspec import UNSET
 
+from weaklink.harness.contracts.database import Place
 from weaklink.harness.op import Op, invoke
 
 READS = frozenset(("read", "get", "elements"))  # operations that change nothing, by their names
@@ -63,6 +64,11 @@ def _word(name: str, words: Mapping[str, Any]) -> Any:
         known = f"there are {', '.join(words)}" if words else "there are no words"
         raise ValueError(f"{{{name}}} is not known here: {known}. The text is {{{{{name}}}}}")
     return words[name]
+
+
+def words_at(place: Place) -> dict[str, Any]:
+    """What templates may name of where a node is."""
+    return {"node": place.name, "address": place.address, **place.ports}
 
 
 def words_of(op: Op) -> dict[str, Any]:
