@@ -8,7 +8,7 @@ import secrets
 import signal
 import time
 from collections import Counter
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -356,26 +356,23 @@ class Cluster:
                 self._reaper.close()
 
     async def _spawn(self, member: Member) -> None:
-        """Start a node's process."""
+        """Start a node's process, and watch for its end. Raises WorldError."""
         if self._closing:
             raise WorldError("the run is over")
-        if not member.incarnation:  # what an older run left here is not this cluster's
-            await member.host.call(files.make, member.folder)
-            await member.host.call(log.remove, member.wal)
-            await node_faults.start_afresh(member.host.call, Path(member.wal))
-        member.incarnation += 1
-        member.killed = member.paused = member.out_of_room = False
-        running = member.running = await member.host.start(
-            Task(
-                name=member.name,
-                folder=member.folder,
-                log=member.log,
-                module="weaklink.harness.live.node",
-                environment=member.variables(),
-            ),
-            Pipe(control.FromNode, lambda note: self._heard(member, note)),
-        )
-        self._keep(self._watch(member, running))
+        if not member.incarnation:
+            await self._clear(member)
+        self._keep(self._watch(member, await self._launch(member)))
+
+    async def _clear(self, member: Member) -> None:
+        """Before a node's first start: remove what an older run has left in its folder."""
+        await member.host.call(files.make, member.folder)
+        await member.host.call(log.remove, member.wal)
+        await node_faults.start_afresh(member.host.call, Path(member.wal))
+
+    async def _launch(self, member: Member) -> Running:
+        """Start the process of a core, with its control pipe."""
+        pipe = Pipe(control.FromNode, lambda note: self._heard(member, note))
+        return await member.start({}, pipe, module="weaklink.harness.live.node")
 
     def _keep(self, work: Coroutine[Any, Any, None]) -> None:
         """Have this done beside all else, until it is over or the cluster is closed."""
@@ -483,9 +480,16 @@ class Member:
         """Whether it is up, and not paused."""
         return self.running is not None and not self.paused
 
-    def variables(self) -> dict[str, str]:
-        """What every node finds in its environment, at this start of it."""
-        return assertion.file_of(self.folder, self.incarnation)
+    async def start(
+        self, environment: Mapping[str, str], pipe: Pipe | None = None, **how: Any
+    ) -> Running:
+        """Start its next incarnation. `how` are further fields of its Task. Raises WorldError."""
+        self.incarnation += 1
+        self.killed = self.paused = self.out_of_room = self.was_refused = False
+        given = {**environment, **assertion.file_of(self.folder, self.incarnation)}
+        task = Task(name=self.name, folder=self.folder, log=self.log, environment=given, **how)
+        self.running = await self.host.start(task, pipe)
+        return self.running
 
     async def describe(self, what: str) -> str:
         """A sentence on what became of the node, with the last lines of its log."""

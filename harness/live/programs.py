@@ -22,7 +22,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness import assertion
 from weaklink.harness.contracts.database import (
     Database,
     Launch,
@@ -55,7 +54,7 @@ from weaklink.harness.live.cluster import ANSWER_LIMIT, Cluster, Member
 from weaklink.harness.live.disks.programs import SIMULATED, ProgramDisks
 from weaklink.harness.live.disks.unsynced import PARTS
 from weaklink.harness.live.hosts import probe
-from weaklink.harness.live.hosts.host import Host, Task, distinct
+from weaklink.harness.live.hosts.host import Host, Running, distinct
 from weaklink.harness.live.hosts.local import LocalHosts
 from weaklink.harness.live.hosts.namespaces import Namespaces
 from weaklink.harness.live.hosts.simulated import SimulatedHosts
@@ -162,20 +161,10 @@ class Programs(Cluster):
         if name in self.database.deeds:
             await self._do(name)
             return
-        folder = host.folder(name)
+        job = Member(name, host)
         ports = dict(zip(part.ports, free(host.address, len(part.ports)), strict=True))
         me = self._seen(Place(name, host.address, ports))
-        launch = self.database.launch(me, self._seen_by(CLIENTS), folder)
-        await self._lay_out(host, folder, launch)
-        task = Task(
-            name=name,
-            folder=folder,
-            log=f"{folder}/node.log",
-            argv=launch.argv,
-            environment={**launch.environment, **assertion.file_of(folder, 1)},
-            cwd=folder,
-        )
-        running = await host.start(task)
+        running = await self._run(job, self.database.launch(me, self._seen_by(CLIENTS), job.folder))
         try:
             async with asyncio.timeout(part.wait):
                 await running.ended.wait()
@@ -185,8 +174,8 @@ class Programs(Cluster):
         if (code := await running.reap()) and not what:
             what = f"ended with code {code}"
         if what:
-            lines = await host.call(files.tail, task.log)
-            raise WorldError(f"{name} {what}; last lines of {task.log}: {lines}")
+            lines = await host.call(files.tail, job.log)
+            raise WorldError(f"{name} {what}; last lines of {job.log}: {lines}")
 
     async def _do(self, deed: str) -> None:
         """Do what others wait for, again and again until it is done. Raises WorldError."""
@@ -444,49 +433,36 @@ class Programs(Cluster):
 
     # --- nodes
 
-    async def _spawn(self, member: Member) -> None:
-        """Write a node's files and start it."""
-        if self._closing:
-            raise WorldError("the run is over")
-        call, folder = member.host.call, member.folder
-        if not member.incarnation:  # what an older run left here is not this cluster's
-            for part in PARTS:
-                await call(files.remove, f"{folder}/{part}")
-            await node_faults.start_afresh(call, Path(member.wal))
-        database = self._operator.database(member.name)
-        launch, whose = database.launch(*self._laid(member)), database.part(member.name)
-        programs = [needed.what for needed in whose.needs if "/" not in needed.what]
-        watched = await self._disks.mount(member)
-        ready = await self._clocks.make_ready(member, programs)
-        await self._lay_out(member.host, folder, launch)
-        member.incarnation += 1
-        member.killed = member.paused = member.out_of_room = member.was_refused = False
-        environment = {**launch.environment, **ready, **member.variables()}
-        if member.name in self._ports:
-            self._ports[member.name].open(True)
-        if self._ports:
-            environment = sharing(environment) | callers.marked(member.name, self.places)
-        argv = (*AS_NOBODY, *launch.argv) if whose.refuses_root else launch.argv
-        running = member.running = await member.host.start(
-            Task(
-                name=member.name,
-                folder=folder,
-                log=member.log,
-                argv=(*watched, *argv),
-                environment=environment,
-                cwd=folder,
-                is_beside=whose.stands_beside(),
-            )
-        )
-        self._keep(self._watch(member, running))
-        if isinstance(self._fabric, Relayed):
-            self._fabric.begin(member.name, for_clients=False)
+    async def _clear(self, member: Member) -> None:
+        for part in PARTS:
+            await member.host.call(files.remove, f"{member.folder}/{part}")
+        await node_faults.start_afresh(member.host.call, Path(member.wal))
 
-    async def _lay_out(self, host: Host, folder: str, launch: Launch) -> None:
-        """Write the files that are to be there before the command is run, and the command."""
-        await host.call(files.make, f"{folder}/data")
+    async def _launch(self, member: Member) -> Running:
+        """Start a node as its database says, with the disk and the clock that faults need."""
+        name = member.name
+        launch = self._operator.database(name).launch(*self._laid(member))
+        programs = [need.what for need in self.database.part(name).needs if "/" not in need.what]
+        watched = await self._disks.mount(member)
+        environment = {**launch.environment, **await self._clocks.make_ready(member, programs)}
+        if name in self._ports:
+            self._ports[name].open(True)
+        if self._ports:
+            environment = sharing(environment) | callers.marked(name, self.places)
+        running = await self._run(member, replace(launch, environment=environment), watched)
+        if isinstance(self._fabric, Relayed):
+            self._fabric.begin(name, for_clients=False)
+        return running
+
+    async def _run(self, member: Member, launch: Launch, before: Sequence[str] = ()) -> Running:
+        """Write the files of a node or a job, and start its command behind these words."""
+        part, folder = self.database.part(member.name), member.folder
+        await member.host.call(files.make, member.data)
         for name, text in {**launch.files, "command": shlex.join(launch.argv)}.items():
-            await host.call(files.write, f"{folder}/{name}", text.encode())
+            await member.host.call(files.write, f"{folder}/{name}", text.encode())
+        argv = (*before, *(AS_NOBODY if part.refuses_root else ()), *launch.argv)
+        is_beside = part.stands_beside()
+        return await member.start(launch.environment, argv=argv, cwd=folder, is_beside=is_beside)
 
     def _laid(self, member: Member) -> Laid:
         """Where a node is, where others are to it, and its folder."""

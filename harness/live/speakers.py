@@ -27,7 +27,7 @@ from weaklink.harness.disturbance import Disturbances, bent
 from weaklink.harness.error import WorldError, shortened
 from weaklink.harness.live import files
 from weaklink.harness.live.cluster import READY_LIMIT, Cluster, Member
-from weaklink.harness.live.hosts.host import Task
+from weaklink.harness.live.hosts.host import Running
 from weaklink.harness.live.network.fabric import Fabric
 from weaklink.harness.live.options import Options
 from weaklink.harness.message_log import MessageLog
@@ -85,33 +85,20 @@ class Speakers(Cluster):
     async def _lay(self) -> Fabric:
         return self._wires
 
-    async def _spawn(self, member: Member) -> None:
+    async def _clear(self, member: Member) -> None:
+        await member.host.call(files.remove, member.data)
+
+    async def _launch(self, member: Member) -> Running:
         """Start a program, whose standard input and output end here."""
-        if self._closing:
-            raise WorldError("the run is over")
-        if not member.incarnation:  # what an older run left here is not this cluster's
-            await member.host.call(files.remove, member.data)
         await member.host.call(files.make, member.data)
-        member.incarnation += 1
-        member.killed = member.paused = False
+        # One in Python is to find its own modules, not ours.
+        environment = {DATA: member.data, "PYTHONPATH": os.environ.get("PYTHONPATH", "")}
         their_in, our_out = os.pipe()
         our_in, their_out = os.pipe()
         mouth, ears = os.fdopen(our_in, "rb", 0), os.fdopen(our_out, "wb", 0)
         try:
-            running = await member.host.start(
-                Task(
-                    name=member.name,
-                    folder=member.folder,
-                    log=member.log,
-                    argv=self._command,
-                    # One in Python is to find its own modules, not ours.
-                    environment={
-                        **member.variables(),
-                        DATA: member.data,
-                        "PYTHONPATH": os.environ.get("PYTHONPATH", ""),
-                    },
-                    stdio=(their_in, their_out),
-                )
+            running = await member.start(
+                environment, argv=self._command, stdio=(their_in, their_out)
             )
         except BaseException:
             mouth.close()
@@ -120,12 +107,11 @@ class Speakers(Cluster):
         finally:
             os.close(their_in)
             os.close(their_out)
-        member.running = running
         loop = asyncio.get_running_loop()
         pipe, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, ears)
         self._ears[member.name] = Ears(pipe)
         await loop.connect_read_pipe(lambda: Mouth(partial(self._said, member)), mouth)
-        self._keep(self._watch(member, running))
+        return running
 
     async def _prepare(self, member: Member) -> None:
         await self._greet(member, self._system.greetings(member.name)[:1])

@@ -23,6 +23,7 @@ from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.error import WeaklinkError, WorldError
 from weaklink.harness.lies.client import Lie
 from weaklink.harness.live import files
+from weaklink.harness.live.hosts.host import Task
 from weaklink.harness.live.hosts.probe import path
 from weaklink.harness.moment import CREATES, LOGS, WRITES, Awaited
 from weaklink.harness.node_log import LOG
@@ -140,9 +141,7 @@ class _Run:
         self._told = told
         self.to_debug = told[0].debug if isinstance(told[0], Plan) else None  # until it was done
         self._started: dict[int, Process] = {}
-        self._given: dict[
-            Path, set[str]
-        ] = {}  # the files that programs are given, by their folders
+        self._given: dict[Path, set[str]] = {}  # the files that programs are given, by folder
         self._ending: Ending | WeaklinkError | None = None
         self._environment = visible({**os.environ, "PATH": path()})
         self._awaited = Awaited(moments, self._come)
@@ -236,28 +235,20 @@ class _Run:
 
     # Nodes
 
-    def _start(
-        self,
-        host: str,
-        name: str,
-        command: Sequence[str],
-        environment: Mapping[str, str],
-        folder: str,
-        log: str,
-        cwd: str,
-        is_beside: bool,
-    ) -> Any:
-        if name in self._world.hosts:
-            self._world.hosts[name].folder = folder
-        given = {**self._environment, **environment}
-        if "HOME" not in environment:
+    def _start(self, host: str, fields: Mapping[str, Any]) -> Any:
+        """Start the Task that has these fields; the number of its process."""
+        task = Task(**fields)
+        if task.name in self._world.hosts:
+            self._world.hosts[task.name].folder = task.folder
+        given = {**self._environment, **task.environment}
+        if "HOME" not in task.environment:
             given[OWN_HOME] = "yes"  # before, the user's may be needed to find Python
-        kind = Beside if is_beside else Process
-        if not is_beside:
-            self._given.setdefault(Path(folder), {*OURS, *os.listdir(folder)})
+        kind = Beside if task.is_beside else Process
+        if not task.is_beside:
+            self._given.setdefault(Path(task.folder), {*OURS, *os.listdir(task.folder)})
         try:
             process = self._world.start(
-                host, command, given, folder=cwd, log=log, name=name, kind=kind
+                host, task.argv, given, folder=task.cwd, log=task.log, name=task.name, kind=kind
             )
         except WorldError as error:
             return "wrong", str(error)

@@ -58,9 +58,7 @@ class SimulatedHost(Here):
         """Start a program. Raises WorldError."""
         assert pipe is None and task.argv, "only programs of others are simulated so"
         await self.call(files.make, task.folder)
-        how = task.folder, task.log, task.cwd, task.is_beside
-        number = ask("start", self.name, task.name, task.argv, dict(task.environment), *how)
-        return SimulatedRunning(self.name, number)
+        return SimulatedRunning(self.name, ask("start", self.name, msgspec.structs.asdict(task)))
 
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
