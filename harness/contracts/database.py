@@ -201,79 +201,53 @@ class Told(Struct, frozen=True, tag=True):
 class Database(System, ABC):
     """A database, as a system: a subclass says what is its own, and plans name that class, whose
     keyword arguments are options. It must have a `name`, what it `supports`, `launch` and
-    `open_client`.
-
-    `nodes` and `managers` are processes of their own; `supports` are the operations of its clients,
-    of which `reads` change nothing; `roles` is what `role` may answer. `needs` must be on each
-    host, `library` beside the controller. `ports` are a node's ports by name, with their usual
-    numbers; "client" is where clients come. `timeout` is an operation's time limit (ns), `limits`
-    those of operations that take another; `wait` is how long a cluster may take until it is ready
-    (s). `dumps` says that nodes tell what they hold, so that convergence is judged.
-
-    `clockless` says why no library can move its clock; `relayed` that its nodes know their peers by
-    the places in `launch` alone, so that relays can stand between them, and `by_name` that each may
-    know them by other addresses; `at_localhost` that to them they share one machine, where they run
-    on this one; `reach` are services of this machine that nodes use, such as "127.0.0.1:5432";
-    `greeting` is what a node's log says once it serves, where that is to be waited for;
-    `refuses_root` that it does not run as root, to whom it is then shown as `nobody`. The other
-    nodes are started once `first` is ready, where it names one; `restarts` says whether a
-    node which ends by itself is to be started again, as by whoever supervises it elsewhere; None
-    where a plan cannot say so.
-
-    `reads_anywhere` says that a read promises the same at every node, also where it is pinned.
-
-    `may_be_python` says that its nodes may be simulated, which takes Python.
-
-    `slow_clients` says that clients take long to start, as programs do: they are begun before the
-    run, their start is no operation's time, and one whose operation had no answer goes on with the
-    next process's.
-
-    `deeds` are names in `stages` for which no process is started, but something is done.
-
-    `keyless` are operations that are asked for in the same words whichever key they name.
-
-    `stop_signal` is what asks a node to end, as in Docker Compose; `replaced` are members that were
-    exchanged for new ones, and start as such.
-
-    `backs_up` says that it has `backup` and `restore`, and `tools` what these need on each host.
-
-    `never_logs` are regular expressions for lines that it logs only when it has a bug, whatever
-    faults it is under. `has_terms` says that the epoch of a `role` is the term of an election,
-    which has one winner at most.
-
-    `unpromised` are kinds of faults under which it promises less than otherwise, and why: `weaklink
-    explore` leaves them out.
+    `open_client`. Its `nodes` and `managers` are processes of their own. Its `roles` are what
+    `role` may answer.
     """
 
-    reads: frozenset[str] = frozenset({"read", "elements"})
-    needs: tuple[Needed, ...] = ()
-    library: Library | None = None
-    ports: Mapping[str, int] = {"client": 7000}
-    timeout: Nanos = 2 * SECOND
-    limits: Mapping[str, Nanos] = {}
-    wait: float = 30.0
-    dumps: bool = False
-    clockless: str = ""
-    relayed: bool = False
-    by_name: bool = False
-    at_localhost: bool = False
-    reach: Sequence[str] = ()
-    greeting: str = ""
-    refuses_root: bool = False
+    # What it needs
+    needs: tuple[Needed, ...] = ()  # on each host
+    library: Library | None = None  # beside the controller
+
+    # Its processes. `launch` has their commands.
+    ports: Mapping[str, int] = {"client": 7000}  # with their usual numbers; clients use "client"
+    first: NodeId = ""  # the other nodes are started once this one is ready
+    deeds: Collection[str] = ()  # names in `stages` that start no process: see `do`
+    greeting: str = ""  # a node is not ready before its log says this
+    wait: float = 30.0  # seconds that a node may take to be ready
+    stop_signal: str = "SIGTERM"  # asks a node to end
+    restarts: bool | None = None  # a node that ends is started again; None: plans have no say
+    refuses_root: bool = False  # root is shown to it as `nobody`
+    may_be_python: bool = False  # only then can its nodes be simulated
+    replaced: frozenset[NodeId] = frozenset()  # members that were exchanged, and start as new ones
+
+    # Its network
+    relayed: bool = False  # nodes know their peers from `launch` alone, so relays can stand between
+    by_name: bool = False  # each node may know its peers by other addresses
+    at_localhost: bool = False  # on this machine, its nodes are to see one another at 127.0.0.1
+    reach: Sequence[str] = ()  # services of this machine that nodes use: "127.0.0.1:5432"
+
+    # Its clients
+    reads: frozenset[str] = frozenset({"read", "elements"})  # operations that change nothing
+    keyless: frozenset[str] = frozenset()  # operations whose request does not name their key
+    timeout: Nanos = 2 * SECOND  # of an operation
+    limits: Mapping[str, Nanos] = {}  # of operations that have another timeout
+    # Slow clients, such as programs, are opened before the run. Their start is no operation's time,
+    # and one whose operation had no answer goes on with those of the next process.
     slow_clients: bool = False
-    reads_anywhere: bool = False
-    may_be_python: bool = False
-    first: NodeId = ""
-    restarts: bool | None = None
-    deeds: Collection[str] = ()
-    keyless: frozenset[str] = frozenset()
-    stop_signal: str = "SIGTERM"
-    replaced: frozenset[NodeId] = frozenset()
-    backs_up: bool = False
-    tools: tuple[Needed, ...] = ()
-    never_logs: tuple[str, ...] = ()
-    has_terms: bool = False
-    unpromised: Mapping[str, str] = {}
+
+    # What it promises
+    reads_anywhere: bool = False  # a read promises the same at every node, also where it is pinned
+    dumps: bool = False  # nodes tell what they hold, so convergence is judged
+    has_terms: bool = False  # the epoch of a `role` is an election's term, with one winner at most
+    never_logs: tuple[str, ...] = ()  # patterns of lines that only a bug logs, under any fault
+    unpromised: Mapping[str, str] = {}  # kinds of faults that `weaklink explore` leaves out: why
+
+    # What faults can do to it
+    clockless: str = ""  # why no library can move its clock
+    backs_up: bool = False  # it has `backup` and `restore`
+    tools: tuple[Needed, ...] = ()  # what these two need on each host
+
     message: Any = Asked | Dropped | Begun | Answered | Told
 
     def part(self, node: NodeId) -> Database:
