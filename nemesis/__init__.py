@@ -140,10 +140,11 @@ def run(options: Options) -> Nemesis:
     """Run `command`, which may take `limit` (60s) and must end with 0. {n1} in it is the URL of a
     node, {api} that of a service."""
     command = options.get("command")
-    if not isinstance(command, list) or not command or {*map(type, command)} - {str, int}:
+    words = [str(w) if type(w) is int else w for w in command] if isinstance(command, list) else []
+    if not words or not all(isinstance(word, str) for word in words):
         raise ValueError(f"command: expected a program and its arguments, got {command!r}")
     limit = option.positive_time(options, "limit") if "limit" in options else 60 * SECOND
-    return Command(tuple(map(str, command)), limit)
+    return Command(tuple(words), limit)
 
 
 def _each(options: Options) -> Nanos:

@@ -178,6 +178,17 @@ def test_a_file_that_is_here_is_found_from_the_folders_of_nodes(
     )
 
 
+def test_every_command_may_have_whole_numbers() -> None:
+    some = ["x", "{client}", 1]
+    others = dict.fromkeys(("command", "join", "after", "backup", "restore"), some)
+    made = Program(1, client={"command": some, "does": ["read"]}, **others)  # type: ignore[arg-type]
+    place = Place("n1", "h", {"client": 7})
+    assert made.launch(place, {"n1": place}, "").argv == ("x", "7", "1")
+    assert made.backup(place, {"n1": place}, "", "") == ["x", "7", "1"]
+    with pytest.raises(ValueError, match=r"command\[1\]: Expected `int \| str`, got `float`"):
+        Program(command=["x", 1.10], client=READ)
+
+
 def test_peers_may_be_arguments_of_their_own_and_a_list_of_json() -> None:
     made = Program(
         3,

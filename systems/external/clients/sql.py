@@ -7,14 +7,14 @@ COMMIT nothing was done, and after it the database's own table says what is cert
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing
 from decimal import Decimal
 from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.database import Client, Place
+from weaklink.harness.contracts.database import Client, Library, Place
 from weaklink.harness.error import WorldError
 from weaklink.harness.op import Op
 from weaklink.systems.external import galera, postgres, sql
@@ -33,8 +33,10 @@ from weaklink.systems.external.clients.template import (
 # Statements that are to change something. An insert may find a row and leave it, for the next one.
 CHANGES = frozenset(("update", "delete", "merge", "replace"))
 PLACES = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + WORD.pattern)  # where a word may stand
-POSTGRES = postgres.Postgres.library, postgres.Session.connect
-MYSQL = galera.Galera.library, galera.Session.connect
+
+Driver = tuple[Library | None, Callable[[str, Place], Awaitable[sql.Session]]]  # connects to a URL
+POSTGRES: Driver = postgres.Postgres.library, postgres.Session.connect
+MYSQL: Driver = galera.Galera.library, galera.Session.connect
 DRIVERS = {"postgresql": POSTGRES, "postgres": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL}
 
 
