@@ -81,3 +81,9 @@ def test_errors_of_galera_that_say_that_nothing_was_done() -> None:
     assert galera.definite(errors.OperationalError(1213, "Deadlock found")) == "busy"
     assert galera.definite(errors.OperationalError(1180, "Not connected to Primary")) is None
     assert galera.definite(errors.OperationalError(2013, "Lost connection")) is None
+
+
+def test_percent_sign_in_a_setup_stands_for_no_value() -> None:
+    database, connection = galera.Galera(setup=["select(5%2)"]), Connection()
+    asyncio.run(database.prepare(connection))
+    assert connection.statements[-1] == "select(5%%2)"
