@@ -86,12 +86,43 @@ print(count)
 """
 
 
-def counted(folder: Path, seed: int, **schedule: Any) -> tuple[int, World]:
+# Libraries take locks around a fork, as logging does, and start their threads anew in the child.
+FORKS = """
+import os, threading, time
+lock, count, done = threading.Lock(), 0, 0
+
+def hold():
+    while True:
+        with lock:
+            time.sleep(0.003)
+        time.sleep(0.003)
+
+def in_child():
+    global count
+    lock.release()
+    (thread := threading.Thread(target=time.sleep, args=(0.01,))).start()
+    thread.join()
+    count = 1
+
+os.register_at_fork(before=lock.acquire, after_in_parent=lock.release, after_in_child=in_child)
+threading.Thread(target=hold, daemon=True).start()
+for _ in range(5):
+    time.sleep(0.001)
+    if not os.fork():
+        os._exit(count)
+    done += os.waitstatus_to_exitcode(os.wait()[1])
+print(done)
+"""
+
+
+def counted(
+    folder: Path, seed: int, program: str = LOSES_ONE, **schedule: Any
+) -> tuple[int, World]:
     (log := folder / "log").write_text("")
     with closing(World(seed, ["n1"], **schedule)) as world:
         world.schedule.begin(0)
-        world.ended = lambda _: setattr(world, "is_over", True)
-        command = [sys.executable, "-c", LOSES_ONE]
+        world.ended = lambda process: setattr(world, "is_over", not process.parent)
+        command = [sys.executable, "-c", program]
         world.start("n1", command, {"PATH": os.environ["PATH"]}, log=str(log))
         world.run()
     return int(log.read_text()), world
@@ -105,6 +136,11 @@ def test_a_search_finds_a_race_of_threads_and_its_choices_bring_it_back(tmp_path
     assert (again, same.fingerprint()) == (count, world.fingerprint())
     assert any("a thread of n1 was held" in note for note in same.schedule.notes())
     assert counted(tmp_path, 99, choices={})[0] == 20
+
+
+@pytest.mark.parametrize("depth", [0, 2])
+def test_what_runs_around_a_fork_may_wait_and_take_locks(tmp_path: Path, depth: int) -> None:
+    assert [counted(tmp_path, seed, FORKS, depth=depth)[0] for seed in range(4)] == [5] * 4
 
 
 def test_the_choices_that_a_run_keeps_give_its_history(

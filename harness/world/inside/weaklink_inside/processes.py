@@ -30,6 +30,7 @@ _environment = {}  # these, as they were given
 _children = {}  # real numbers, by those of the world
 _real_children = {}  # by number, the program and its pidfd
 _ended = []
+_forking = {}  # the threads that are in `fork`, and the number of the child once it has one
 parent = 0
 
 
@@ -53,22 +54,41 @@ def begin():
 
 def fork():
     """os.fork. The child waits for its first turn."""
-    number = line.ask("fork")
+    me = threads.current
+    _forking[me] = None
+    try:
+        child = _fork()
+    finally:
+        number = _forking.pop(me, None)
+        if number:
+            threads.unwatched -= 1
+    if not child:
+        return 0
+    _children[number] = child
+    line.outbox.append(("started", number, child))
+    return number
+
+
+def _announce():
+    """Just before a fork. Others' hooks have run by now, since they may wait for a lock. From here
+    on no thread is held: the world expects the child at the end of this turn."""
+    if threads.current not in _forking:
+        return
+    number = _forking[threads.current] = line.ask("fork")
+    threads.unwatched += 1
     files.is_shared = True
     line.outbox += [("hold port", number, *place) for place in sockets.bound]
     line.outbox += [("hold end", number, end) for end in sockets.ends]
-    child = _fork()
-    if child:
-        _children[number] = child
-        line.outbox.append(("started", number, child))
-        return number
-    _begin(number)
-    return 0
 
 
-def _begin(number):
-    """In a process that has its parent's memory: one thread is left."""
+def _begin():
+    """In a child, which has its parent's memory and one thread. Others' hooks run after this, since
+    they may start threads."""
     global parent
+    if not (number := _forking.get(threads.current)):
+        return
+    _forking.clear()
+    threads.unwatched -= 1
     parent = line.process
     line.outbox.clear()
     line.come_in(number)
@@ -302,6 +322,7 @@ def end(code=None):
 
 
 sockets.items["child"] = _child_ended
+os.register_at_fork(before=_announce, after_in_child=_begin)  # the first are nearest to the fork
 os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, end
 
 os.wait, os.wait3, os.wait4 = lambda: waitpid(-1, 0), lambda options: _wait4(-1, options), _wait4
