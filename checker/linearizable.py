@@ -145,7 +145,7 @@ class _Judged:
                 watch(len(self.verdicts), count)
 
         if count > 1 and may_pay(0):
-            from weaklink.checker.kernels.keys import decide_together
+            from weaklink.checker.decide.together import decide_together
 
             decide_together(self._model, tasks, report, budget)
         keys = {place: tasks[place] for place in range(count) if place not in self.verdicts}

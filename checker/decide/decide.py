@@ -1,9 +1,14 @@
-"""Deciding one key: an exact algorithm where one applies, else two searches in turn."""
+"""Deciding one key.
+
+An exact algorithm decides it where one fits. Otherwise two searches in Python take turns, since one
+is slow where the other is fast. The compiled search takes their place as soon as machine code pays
+(checker/compiled.py), if the key has so few states that they fit into a table.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Generator, Sequence
-from typing import TYPE_CHECKING
+from contextlib import closing
 
 from msgspec import Struct
 
@@ -15,21 +20,16 @@ from weaklink.checker.model import Model
 from weaklink.checker.models.queue import Stack
 from weaklink.checker.search.all_stacks import all_stacks
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
-from weaklink.checker.search.common import Decision, Meter, Progress, Scan, Search
+from weaklink.checker.search.common import Meter, Progress, Scan, Search, Steps
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
+from weaklink.checker.search.state_table import MOST_ENTRIES
 
-if TYPE_CHECKING:
-    from weaklink.checker.kernels.steps import Steps
+COMPILED = "frontier kernel"  # what results call the compiled search
 
-NAME = "frontier kernel"
-
-FEW = 12  # tasks, for which Python is sooner done than the kernel is called
-WORK = 40  # microseconds that the searches in Python take for an easy task
-ALONE = 256  # slices of the kernel, after which another search competes with it
-SELDOM = 4
-SOON = 16  # slices of both searches, after which the kernel is asked
-MOST_STEPS = 50_000  # entries of a state table that are worth asking a model for
+# Microseconds that Python takes: to search a task of an easy key, for a turn of both searches, and
+# to ask a model for an entry of its table.
+A_TASK, A_TURN, AN_ENTRY = 24, 10_000, 3
 
 
 class KeyVerdict(Struct, frozen=True):
@@ -64,96 +64,87 @@ def decide(
         end = yield from unique_values.first_violation(values)
         if end != unique_values.UNDECIDED:
             return verdict_of(tasks, end, "unique values")
-    verdict = yield from _search(model, tasks, meter, progress)
-    return verdict
-
-
-def _search(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
-    """The kernel where it is loaded, or the key is long enough to be worth loading it at once; else
-    the searches in Python, and the kernel for what they do not decide soon."""
-    if type(model) in PUTS:
-        verdict = yield from _of_puts(model, tasks, meter, progress)
-        return verdict
-    if len(tasks) >= FEW and may_pay(WORK * len(tasks)):
-        from weaklink.checker.kernels.dive import dive
-
-        steps = laid_out(model, tasks, soon=True) if pays(dive, WORK * len(tasks)) else None
-        if steps is not None:
-            kernel = compiled(model, tasks, steps, meter, progress)
-            for _ in range(ALONE):
-                decision = _slice(kernel)
-                if decision is not None:
-                    return _verdict(NAME, decision, tasks, steps)
-                yield
-            verdict = yield from _compete(model, tasks, meter, progress, kernel, steps)
-            return verdict
-    verdict = yield from _compete(model, tasks, meter, progress)
-    return verdict
+    search = _of_puts if type(model) in PUTS else _of_states
+    return (yield from search(model, tasks, meter, progress))
 
 
 def _of_puts(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
     """A queue, a stack or a list, which have too many states for a table. Only a stack can have
     too many places for the search by answers, so another search takes turns with that."""
     answers = Answers(model, tasks)
-    searches: list[tuple[str, Search, Scan]] = [
-        ("by answers", by_answers(answers, meter, progress), answers)
-    ]
+    searches = [_named("by answers", by_answers(answers, meter, progress), answers, tasks)]
     if type(model) is Stack:
         scan = Scan(model, tasks)
-        searches.append(("all stacks", all_stacks(scan, meter, progress), scan))
+        searches.append(_named("all stacks", all_stacks(scan, meter, progress), scan, tasks))
+    return _in_turn(searches, meter)
+
+
+def _of_states(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
+    """Any other model. Its table is asked for only when that takes less than the searches in
+    Python: at once for a long key whose operations repeat, else after some turns."""
+    spent = A_TASK * len(tasks)
+    most_asked = spent // AN_ENTRY if 2 * len(tasks.classes) <= len(tasks) else 0
+    if _pays(spent) and (search := _compiled(model, tasks, meter, progress, most_asked)):
+        return (yield from search)
+    scan = Scan(model, tasks)
+    searches = [
+        _named("frontier", frontier(scan, meter, progress), scan, tasks),
+        _named("depth-first", depth_first(scan, meter, progress), scan, tasks),
+    ]
+    with closing(_in_turn(searches, meter)) as turns:
+        stuck = 0  # turns without progress: a search that is stuck tends to stay so as long again
+        while not _pays(A_TURN * stuck) or spent < AN_ENTRY * MOST_ENTRIES:
+            proved = progress.proved
+            if verdict := _slice(turns):
+                return verdict
+            stuck = 1 if progress.proved > proved else stuck + 1
+            spent += A_TURN
+            yield
+        if not (search := _compiled(model, tasks, meter, progress, MOST_ENTRIES)):
+            return (yield from turns)
+    return (yield from search)
+
+
+def _pays(work: int) -> bool:
+    """Whether the compiled search pays; it always begins with `lay_out`."""
+    if not may_pay(work):
+        return False
+    from weaklink.checker.search.steps import lay_out
+
+    return pays(lay_out, work)
+
+
+def _compiled(
+    model: Model, tasks: Tasks, meter: Meter, progress: Progress, most_asked: int
+) -> Deciding | None:
+    """The compiled search; None if the key has too many states for it."""
+    from weaklink.checker.search.climb import climb
+    from weaklink.checker.search.steps import laid_out
+
+    if (steps := laid_out(model, tasks, most_asked)) is None:
+        return None
+    return _named(COMPILED, climb(model, steps, meter, progress), steps, tasks)
+
+
+def _in_turn(searches: list[Deciding], meter: Meter) -> Deciding:
+    """The searches in turn, a slice each. When memory is short the first goes on alone."""
     try:
         while True:
-            for name, search, ends in searches:
-                if (decision := _slice(search)) is not None:
-                    return _verdict(name, decision, tasks, ends)
+            for search in searches:
+                if verdict := _slice(search):
+                    return verdict
+            if meter.full and len(searches) > 1:
+                searches.pop().close()
             yield
     finally:
-        for _, search, _ in searches:
+        for search in searches:
             search.close()
 
 
-def _compete(
-    model: Model,
-    tasks: Tasks,
-    meter: Meter,
-    progress: Progress,
-    kernel: Search | None = None,
-    steps: Steps | None = None,
-) -> Deciding:
-    """Both searches in turn, a slice each, since one is slow where the other is fast. What is not
-    decided soon is left to the kernel, which takes some time to be loaded."""
-    scan = Scan(model, tasks)
-    searches: list[tuple[str, Search, Scan | Steps]] = [
-        ("frontier", frontier(scan, meter, progress), scan),
-        ("depth-first", depth_first(scan, meter, progress), scan),
-    ]
-    turn = 0
-    while True:
-        turn += 1
-        if turn == SOON and kernel is None and len(scan.table.classes) <= MOST_STEPS:
-            steps = laid_out(model, tasks)
-            if steps is not None:
-                kernel = compiled(model, tasks, steps, meter, progress)
-        if kernel is not None and steps is not None and searches[0][2] is scan:
-            searches[0][1].close()
-            searches[0] = (NAME, kernel, steps)
-        for name, search, ends in searches:
-            if search is not kernel and kernel is not None and turn % SELDOM:
-                continue  # a slice of Python takes some times as long as one of the kernel
-            decision = _slice(search)
-            if decision is None:
-                continue
-            for _, other, _ in searches:
-                other.close()
-            return _verdict(name, decision, tasks, ends)
-        if meter.full and len(searches) > 1:
-            searches.pop()[1].close()  # the depth-first memo is what grows; the frontier goes on
-        yield
-
-
-def _verdict(name: str, decision: Decision, tasks: Tasks, steps: Scan | Steps) -> KeyVerdict:
-    end = None if decision.valid else steps.ends(decision.step)
-    return verdict_of(tasks, end, name)
+def _named(name: str, search: Search, steps: Steps, tasks: Tasks) -> Deciding:
+    """A search over these steps, whose verdict has this name."""
+    decision = yield from search
+    return verdict_of(tasks, None if decision.valid else steps.ends(decision.step), name)
 
 
 def verdict_of(tasks: Tasks, end: int | None, algorithm: str) -> KeyVerdict:
@@ -163,48 +154,13 @@ def verdict_of(tasks: Tasks, end: int | None, algorithm: str) -> KeyVerdict:
     return KeyVerdict(False, algorithm, end, tasks.ending(end).at)
 
 
-def laid_out(model: Model, tasks: Tasks, *, soon: bool = False) -> Steps | None:
-    """A key as the kernel goes through it; None where the table of its states would be too big, or
-    could not be asked for soon."""
-    from weaklink.checker.kernels.states import states_of
-    from weaklink.checker.kernels.steps import Steps
-
-    most_asked = MOST_STEPS
-    if soon:  # where most operations are of their own kind, there are likely to be many states
-        most_asked = 8 * len(tasks) if 2 * len(tasks.classes) <= len(tasks) else 0
-    states = states_of(model, tasks, MOST_STEPS, most_asked)
-    return Steps(states, tasks) if states else None
-
-
-def compiled(
-    model: Model,
-    tasks: Sequence[Task],
-    steps: Scan | Steps,
-    meter: Meter,
-    progress: Progress | None = None,
-) -> Search:
-    """The frontier search as a kernel."""
-    from weaklink.checker.kernels.frontier import frontier
-
-    return frontier(steps, meter, progress or Progress(), lambda: _easier(model, columns(tasks)))
-
-
-def _easier(model: Model, tasks: Tasks) -> Steps | None:
-    """The key laid out by a relaxed model, which allows more; None where there is none."""
-    easier = model.relaxed(tasks.classes)
-    if easier is None:
-        return None
-    model, heads = easier
-    return laid_out(model, tasks.with_classes(heads))
-
-
-def _slice(search: Search) -> Decision | None:
-    """Let a search work for a slice; its decision, if it has come to one."""
+def _slice(work: Deciding) -> KeyVerdict | None:
+    """Do a slice of the work; its verdict, if it has come to one."""
     try:
-        next(search)
+        next(work)
     except StopIteration as stop:
-        decision: Decision = stop.value
-        return decision
+        verdict: KeyVerdict = stop.value
+        return verdict
     return None
 
 
@@ -213,11 +169,8 @@ def now(
 ) -> tuple[KeyVerdict | None, int]:
     """Decide within so many slices of work, or None; and how many it took. `memory` is in bytes,
     counted by what the searches remember."""
-    work = decide(model, tasks, Meter(memory))
-    for spent in range(slices):
-        try:
-            next(work)
-        except StopIteration as stop:
-            return stop.value, spent
-    work.close()
+    with closing(decide(model, tasks, Meter(memory))) as work:
+        for spent in range(slices):
+            if verdict := _slice(work):
+                return verdict, spent
     return None, slices

@@ -1,7 +1,7 @@
 """A store's texts as far as a few operations tell them apart: all others are one, *dark*.
 
 A text is *live* if one that some operation looks for begins with it. Appends make no such text of
-any other, so those are all alike (checker/kernels/texts.py has the proof). That leaves few states,
+any other, so those are all alike (checker/search/texts.py has the proof). That leaves few states,
 where appends alone would make any number.
 
 What may not have happened, and leads only into the dark, can be left out where nothing is legal

@@ -1,9 +1,9 @@
-"""What both searches share: slices of work, a meter of memory, and what comes out."""
+"""What the searches share: slices of work, a meter of memory, and what comes out."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -127,7 +127,7 @@ class Meter:
 
 # The order in which both searches go through a key: from one return to the next.
 
-MOST_PAIRS = 1_000_000
+MOST_PAIRS = 1_000_000  # of classes that `drop_idle` compares
 
 
 class Group(Struct, frozen=True, gc=False):
@@ -165,11 +165,16 @@ class Scan:
         heads, class_of = classes(tasks)
         self.model = model
         self.table = Table(model, heads)
-        places = (
-            _observable(tasks, class_of, self.table)
-            if drop
-            else _without_lost_reads(tasks, class_of, self.table)
-        )
+        table, count = self.table, len(heads)
+        sure, lost = [0] * count, [0] * count
+        for task, c in zip(tasks, class_of, strict=True):
+            if task.must:
+                sure[c] = 1
+            elif table.kinds[c] != OBSERVER:
+                lost[c] = 1
+        if drop and any(lost):
+            drop_idle(table.kinds, table.landing, table, sure, lost, [0] * count)
+        places = [i for i, task in enumerate(tasks) if task.must or lost[class_of[i]]]
         self.tasks = [tasks[i] for i in places]
         self.class_of = [class_of[i] for i in places]
         self.returns = sorted(
@@ -195,12 +200,8 @@ class Scan:
         """Each task's bit; at each step the open tasks that will return, by return; and the number
         of those tasks called by then that never will."""
         tasks = self.tasks
-        wide = self.wide = _most_open(tasks)
         bits = [0] * len(tasks)
-        free = [1 << i for i in range(wide)][::-1]
-        self.lost = [i for i, task in enumerate(tasks) if not task.must]
-        for number, i in enumerate(self.lost):
-            bits[i] = 1 << (wide + number)
+        free: list[int] = []
         opened: list[list[int]] = []
         lost: list[int] = []
         now: list[int] = []
@@ -208,7 +209,7 @@ class Scan:
         for i in self.returns:
             while at < len(tasks) and tasks[at].call < tasks[i].ret:
                 if tasks[at].must:
-                    bits[at] = free.pop()
+                    bits[at] = free.pop() if free else 1 << len(now)
                     now.append(at)
                 else:
                     gone += 1
@@ -217,6 +218,10 @@ class Scan:
             lost.append(gone)
             now.remove(i)
             free.append(bits[i])
+        self.wide = len(free)
+        self.lost = [i for i, task in enumerate(tasks) if not task.must]
+        for number, i in enumerate(self.lost):
+            bits[i] = 1 << (self.wide + number)
         return bits, opened, lost
 
     def view(self, k: int) -> View:
@@ -256,19 +261,11 @@ class Scan:
         )
 
 
-def _most_open(tasks: Sequence[Task]) -> int:
-    """The most tasks that will return and are open at one time."""
-    events = sorted([(t.call, 1) for t in tasks if t.must] + [(t.ret, -1) for t in tasks if t.must])
-    most = now = 0
-    for _, change in events:
-        now += change
-        most = max(most, now)
-    return most
-
-
-def _observable(tasks: Sequence[Task], class_of: Sequence[int], table: Table) -> list[int]:
-    """The tasks that matter: without observers of unknown result, and without updates of unknown
-    outcome that nothing could tell.
+def drop_idle(kinds: Any, landing: Any, table: Any, sure: Any, lost: Any, tellers: Any) -> None:
+    """Find the tasks of unknown outcome that do not matter: observers, and updates that nothing
+    could tell. By class, `sure` says whether some task returns, and `lost` whether some task never
+    does; that is cleared where these can be left out. `tellers` is room for a list of classes.
+    This works on a Table and lists, and as a part of a kernel on arrays.
 
     An update that may be left out can be dropped if in every state after it only blind operations
     are legal. Proof: where it was taken, a blind operation (or nothing) comes next; leave it out,
@@ -276,29 +273,22 @@ def _observable(tasks: Sequence[Task], class_of: Sequence[int], table: Table) ->
     compare-and-set that does not say what it saw is legal in most states, so it keeps such updates
     in: they may be what made the value differ. Dropping one may bare another, hence the loop.
     """
-    kinds = table.kinds
-    live = _without_lost_reads(tasks, class_of, table)
-    lost = {class_of[i] for i in live if not tasks[i].must}
-    while lost:
-        tellers = sorted({class_of[i] for i in live if kinds[class_of[i]] != BLIND})
-        if len(lost) * len(tellers) > MOST_PAIRS:
-            return live
-        idle = {c for c in lost if not _is_visible(c, tellers, table)}
-        if not idle:
-            return live
-        live = [i for i in live if tasks[i].must or class_of[i] not in idle]
-        lost -= idle
-    return live
-
-
-def _without_lost_reads(tasks: Sequence[Task], class_of: Sequence[int], table: Table) -> list[int]:
-    """All but observers of unknown result."""
-    kinds = table.kinds
-    return [i for i, task in enumerate(tasks) if task.must or kinds[class_of[i]] != OBSERVER]
-
-
-def _is_visible(c: int, tellers: Sequence[int], table: Table) -> bool:
-    """Whether an operation that is not blind is legal in the state that class c leads to (also
-    where that is not one state, or not known to be)."""
-    landing = table.landing[c]
-    return landing == ILLEGAL or any(table.next(landing, t) != ILLEGAL for t in tellers)
+    is_changed = True
+    while is_changed:
+        is_changed = False
+        count = unknown = 0
+        for c in range(len(kinds)):
+            lost[c] = lost[c] != 0 and kinds[c] != OBSERVER
+            unknown += lost[c]
+            if kinds[c] != BLIND and (sure[c] or lost[c]):
+                tellers[count] = c
+                count += 1
+        if unknown * count > MOST_PAIRS:
+            return
+        for c in range(len(kinds)):
+            if lost[c] and landing[c] != ILLEGAL:
+                t = 0
+                while t < count and table[landing[c], tellers[t]] == ILLEGAL:
+                    t += 1
+                if t == count:
+                    lost[c], is_changed = 0, True

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, tag
 
 ILLEGAL = -1
+MOST_ENTRIES = 50_000  # of a table that is made whole, for the compiled searches
 _NOT_ASKED = -2
 
 _FEW_CLASSES = 100  # a row of more takes more room than what is asked of one state
@@ -20,9 +21,8 @@ _MOST_STEPS = 20_000
 
 
 class States(NamedTuple):
-    """A model's states under some classes of operations: of each class its kind (int8) and
-    `landing`, the state that it leads to where that is always the same one, else -1 (int32); and
-    `next[state, class]`, int32, -1 where that is illegal. State 0 is the initial one."""
+    """A model's states under some classes of operations: of each class its kind and `landing`, as
+    a Table has them, and `next[state, class]`. All are int32 arrays."""
 
     kinds: Any
     landing: Any
@@ -72,12 +72,15 @@ class Table:
             if after not in (ILLEGAL, _NOT_ASKED, state)
         }
 
-    def array(self) -> Any:
-        """The table as int32, shape (states, classes), of a table that is closed."""
+    def __getitem__(self, entry: tuple[int, int]) -> int:
+        return self.next(*entry)
+
+    def arrays(self) -> States:
+        """The table, which must be closed, as arrays."""
         import numpy as np
 
         rows = [[row[c] for c in range(len(self.classes))] for row in self._rows]
-        return np.array(rows, np.int32).reshape(len(self.states), len(self.classes))
+        return States(*(np.array(it, np.int32) for it in (self.kinds, self.landing, rows)))
 
     def _intern(self, state: Any) -> int:
         name = tag(state)

@@ -17,7 +17,6 @@ from oracle import is_legal
 
 from weaklink import Linearizable
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.decide.decide import compiled
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import Task, columns, until
 from weaklink.checker.encode.values import prepare
@@ -25,18 +24,18 @@ from weaklink.checker.exact import unique_values
 from weaklink.checker.exact.containers import Monitor
 from weaklink.checker.exact.registry import EXACT
 from weaklink.checker.exact.unique_values import UNDECIDED
-from weaklink.checker.kernels import dive
 from weaklink.checker.kernels.refused import KernelPrefixes
-from weaklink.checker.kernels.states import states_of
-from weaklink.checker.kernels.steps import Steps
 from weaklink.checker.linearizable import division
 from weaklink.checker.model import Model, freeze, tag
 from weaklink.checker.models.queue import Stack
+from weaklink.checker.search import dive
 from weaklink.checker.search.all_stacks import all_stacks
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
-from weaklink.checker.search.common import Meter, Scan, finished
+from weaklink.checker.search.climb import climb
+from weaklink.checker.search.common import Meter, Progress, Scan, finished
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
+from weaklink.checker.search.steps import Steps, states_of
 from weaklink.harness.contracts.checker import INVALID, VALID
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE
@@ -124,12 +123,16 @@ def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Sa
     scan = Scan(model, tasks)
     is_small = scan.table.close(*TABLE)
     if is_small:
-        states = states_of(model, columns(tasks), *TABLE[1:] * 2)
-        for steps in (scan, Steps(states, columns(tasks)) if states else scan):
+        states = states_of(model, columns(tasks))
+        asked = Steps(scan.table.arrays(), columns(tasks))
+        for by, steps in (
+            ("scan", asked),
+            ("steps", Steps(states, columns(tasks)) if states else asked),
+        ):
             for way, bits in (("", dive.BITS), (", without a dive", 0)):
                 with mock.patch.object(dive, "BITS", bits):
-                    said = _told(steps, compiled(model, tasks, steps, Meter(1 << 40)))
-                verdicts[f"frontier kernel, by {type(steps).__name__.lower()}{way}"] = said
+                    said = _told(steps, climb(model, steps, Meter(1 << 40), Progress()))
+                verdicts[f"frontier kernel, by {by}{way}"] = said
     if thorough and (is_small or model.name not in SLOW):
         verdicts["frontier, bare model"] = run(frontier, Bare(model), tasks)
     return verdicts

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.kernels.steps import _lay_out
-from weaklink.checker.kernels.walk import Key
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE
+from weaklink.checker.search.state_table import States
+from weaklink.checker.search.steps import Key, lay_out
 
 TASKS, STATES, CLASSES = 8, 4, 6  # at most
 VALID = -1
@@ -24,31 +24,25 @@ KEYS = 20_000  # that a seed stands for
 
 class Room(NamedTuple):
     """Room for a key: `tasks` (3, n) have rank of call, rank of return and class; then its model,
-    what the oracle reaches, and what its layout takes."""
+    what the oracle reaches, and the tasks that its layout has kept."""
 
     tasks: Any
     kinds: Any
     landing: Any
     table: Any
     reach: Any
-    laid: Any
-    who: Any
-    marks: Any
-    classes: Any
+    kept: Any
 
 
 def room() -> Room:
     """Room for the largest key."""
     return Room(
         np.zeros((3, TASKS), np.int64),
-        np.zeros(CLASSES, np.int8),
+        np.zeros(CLASSES, np.int32),
         np.zeros(CLASSES, np.int32),
         np.zeros(STATES * CLASSES, np.int32),
         np.zeros((1 << TASKS, STATES), np.bool_),
-        np.zeros((7, TASKS), np.int32),
-        np.zeros(2 * TASKS, np.int32),
-        np.zeros((2, TASKS), np.int8),
-        np.zeros((3, CLASSES), np.int64),
+        np.zeros(TASKS, np.int32),
     )
 
 
@@ -137,30 +131,15 @@ def draw(room, lost):  # type: ignore[no-untyped-def]
     room.tasks[:, tasks:] = -1  # what is shown is this key
     _model(kinds, landing, table)
     events = spans(call, ret, class_of, classes, lost)
-    laid, marks = room.laid[:, :tasks], room.marks[:, :tasks]
-    n, steps, _ = _lay_out(
-        call,
-        ret,
-        class_of,
-        kinds,
-        landing,
-        table,
-        True,
-        laid,
-        room.who[:events],
-        marks,
-        room.classes,
-    )
-    key = Key(
-        laid[1, :n], laid[2, :n], laid[3, :n], marks[1, :n], laid[4, :steps], laid[5, :steps],
-        kinds, landing, table,
-    )  # fmt: skip
+    key, kept = lay_out(call, ret, class_of, events, States(kinds, landing, table))
+    for i in range(tasks):
+        room.kept[i] = kept[i]
     return key, violated(call, ret, class_of, events, table, room.reach)
 
 
 def end(room, key, step):  # type: ignore[no-untyped-def]
     """The rank of the return at a step."""
-    return room.tasks[1, room.laid[0, key.returns[step]]]
+    return room.tasks[1, room.kept[key.returns[step]]]
 
 
 def shown(room: Room, key: Key) -> str:

@@ -11,13 +11,13 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import MODELS
-from weaklink.checker.decide.decide import compiled, laid_out
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import columns, until
-from weaklink.checker.kernels import dive, frontier as frontiers, run
-from weaklink.checker.kernels.frontier import partitions, project
-from weaklink.checker.kernels.walk import DEAD, JOIN
-from weaklink.checker.search.common import Meter, finished
+from weaklink.checker.search import climb as climbing, dive, walk as walking
+from weaklink.checker.search.climb import climb, partitions, project
+from weaklink.checker.search.common import Meter, Progress, finished
+from weaklink.checker.search.steps import laid_out
+from weaklink.checker.search.walk import DEAD, JOIN, Walk
 
 
 @pytest.fixture(params=["climb", "dive"])
@@ -25,9 +25,9 @@ def narrow(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> N
     """With a dive before, which is soon lost and forgets, or without one."""
     small = {"BASE": 1, "EVERY": 1, "MOST_MARKS": 4, "SHORT": 1, "BEYOND": 2}
     for name, value in small.items():
-        monkeypatch.setattr(frontiers, name, value)
-    monkeypatch.setattr(run, "FIRST_ROOM", 2)
-    monkeypatch.setattr(run, "SLICE", 3)
+        monkeypatch.setattr(climbing, name, value)
+    monkeypatch.setattr(walking, "FIRST_ROOM", 2)
+    monkeypatch.setattr(walking, "SLICE", 3)
     small = {"PATIENCE": 3, "CHOICES": 4, "SLICE": 1, "BACK": 1}
     for name, value in small.items() if request.param == "dive" else [("BITS", 0)]:
         monkeypatch.setattr(dive, name, value)
@@ -52,17 +52,16 @@ def test_a_search_from_both_sides_agrees_with_trying_every_order(
         expected = oracle.is_linearizable(model, history)
         decided += 1
         bad += not expected
-        decision = finished(compiled(model, tasks, steps, Meter(1 << 40)))
+        decision = finished(climb(model, steps, Meter(1 << 40), Progress()))
         assert decision.valid == expected, where
         if not expected:
             end = steps.ends(decision.step)
             assert not is_legal(model, until(tasks, end)), where
             assert not decision.shortest or is_legal(model, until(tasks, end - 1)), where
-        key = run.key_of(steps)
+        key = steps.key
         easier = [blocks for apart in (1, 2) for blocks in partitions(len(key.next), apart)]
         made = [project(key, blocks) for blocks in easier]
-        for window, places in [(key, range(steps.last)), *(m for m in made if m is not None)]:
-            walk = run.Walk(window)
+        for walk, places in [(Walk(key), range(steps.last)), *(m for m in made if m is not None)]:
             for k in range(walk.last + 1):
                 walk.begin(walk.window(k))
                 if walk.run(1 << 40, walk.last, rng.choice((0, 1, 1000)), JOIN, 1 << 40) == DEAD:

@@ -12,11 +12,11 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import MODELS, CasRegister
-from weaklink.checker.decide.decide import laid_out
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import columns, until
-from weaklink.checker.kernels import dive, run
-from weaklink.checker.kernels.walk import CUT, DONE
+from weaklink.checker.search import dive
+from weaklink.checker.search.steps import laid_out
+from weaklink.checker.search.walk import ALL, CUT, DONE, Walk
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE, OK, Op
 
@@ -36,7 +36,7 @@ def test_a_dive_finds_an_order_exactly_where_there_is_one(
         steps = laid_out(model, columns(found[0])) if found else None
         if steps is None:
             continue
-        it = dive.Dive(run.key_of(steps))
+        it = dive.Dive(steps.key)
         while (end := it.go()) == dive.STOPPED:
             pass
         ended[end] += 1
@@ -61,13 +61,13 @@ def test_a_climb_goes_on_from_where_a_dive_was_lost(monkeypatch: pytest.MonkeyPa
         (tasks,) = encode(generate(shape).history(), CasRegister(), "key").tasks
         steps = laid_out(CasRegister(), tasks)
         assert steps is not None
-        it = dive.Dive(run.key_of(steps))
+        it = dive.Dive(steps.key)
         if it.go() != dive.LOST:
             continue
         for mark in it.marks():
-            walk = run.Walk(run.key_of(steps))
+            walk = Walk(steps.key)
             walk.begin(mark)
-            is_order = walk.run(1 << 40, walk.last, run.ALL, CUT, 1 << 40) == DONE
+            is_order = walk.run(1 << 40, walk.last, ALL, CUT, 1 << 40) == DONE
             assert not (is_order and bad), (seed, mark.k)
             came_on += is_order
     assert came_on > 50
@@ -93,9 +93,9 @@ def test_no_mark_is_where_some_choices_of_the_step_are_forgotten(
     assert not oracle.is_linearizable(CasRegister(), history)
     steps = laid_out(CasRegister(), encode(history, CasRegister(), "key").tasks[0])
     assert steps is not None
-    it = dive.Dive(run.key_of(steps))
+    it = dive.Dive(steps.key)
     assert it.go() == dive.LOST
     for mark in it.marks():
-        walk = run.Walk(run.key_of(steps))
+        walk = Walk(steps.key)
         walk.begin(mark)
-        assert walk.run(1 << 40, walk.last, run.ALL, CUT, 1 << 40) != DONE
+        assert walk.run(1 << 40, walk.last, ALL, CUT, 1 << 40) != DONE

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from typing import Any
 
 import numpy as np
 import pytest
 
 from tests.seeds import Seeds
+from weaklink.checker import compiled as speeds
 from weaklink.checker.decide.decide import now
-from weaklink.checker.encode.tasks import FOREVER, Task
-from weaklink.checker.kernels import frontier as frontiers, run
-from weaklink.checker.kernels.frontier import frontier as climbing, partitions, project
-from weaklink.checker.kernels.walk import CUT, DEAD, DONE, JOIN, STOPPED
+from weaklink.checker.encode.tasks import FOREVER, Task, columns
 from weaklink.checker.model import UNKNOWN, Model
 from weaklink.checker.models.register import CasRegister
-from weaklink.checker.search.common import Decision, Meter, Scan, finished
+from weaklink.checker.search import climb as climbing, walk as walking
+from weaklink.checker.search.climb import climb, partitions, project
+from weaklink.checker.search.common import Decision, Meter, Progress, Scan, finished
 from weaklink.checker.search.frontier import frontier
+from weaklink.checker.search.steps import Steps, laid_out
+from weaklink.checker.search.walk import ALL, CUT, DEAD, DONE, JOIN, SLICE, STOPPED, Walk
 
 
 def register(
@@ -65,17 +68,17 @@ def twin(tasks: list[Task]) -> int:
     return finished(frontier(Scan(CasRegister(), tasks), Meter(1 << 40))).step
 
 
-def table_of(tasks: list[Task]) -> Scan:
-    scan = Scan(CasRegister(), tasks)
-    assert scan.table.close(10_000, 100_000)
-    return scan
+def steps_of(tasks: list[Task], model: Model | None = None) -> Steps:
+    steps = laid_out(model or CasRegister(), columns(tasks))
+    assert steps is not None
+    return steps
 
 
 def compiled(tasks: list[Task], limit: int) -> int:
     """The same of the kernel, stopped after every so many configurations."""
-    walk = run.Walk(run.key_of(table_of(tasks)))
+    walk = Walk(steps_of(tasks).key)
     while True:
-        end = walk.run(limit, walk.last, run.ALL, CUT, 1 << 40)
+        end = walk.run(limit, walk.last, ALL, CUT, 1 << 40)
         if end != STOPPED:
             assert not walk.loss
             return -1 if end == DONE else walk.step - 1
@@ -83,7 +86,7 @@ def compiled(tasks: list[Task], limit: int) -> int:
 
 def climbed(tasks: list[Task]) -> Decision:
     """What the search from both sides says."""
-    return finished(climbing(table_of(tasks), Meter(1 << 40)))
+    return finished(climb(CasRegister(), steps_of(tasks), Meter(1 << 40), Progress()))
 
 
 def test_kernel_ends_where_its_twin_ends(seeds: Seeds) -> None:
@@ -94,7 +97,7 @@ def test_kernel_ends_where_its_twin_ends(seeds: Seeds) -> None:
         wrong = rng.choice((0.0, 0.4, 0.4))
         tasks = register(rng, 60 if unknown else 120, clients, unknown=unknown, wrong=wrong)
         ends.append(twin(tasks))
-        assert compiled(tasks, 3 if seed % 2 else run.SLICE) == ends[-1]
+        assert compiled(tasks, 3 if seed % 2 else SLICE) == ends[-1]
     assert 0.2 < sum(end >= 0 for end in ends) / len(ends) < 0.8
 
 
@@ -103,7 +106,7 @@ def test_a_narrow_climb_finds_only_orders_that_there_are(seeds: Seeds) -> None:
     for seed in seeds(30):
         rng = random.Random(f"beam/{seed}")
         tasks = register(rng, 120, 10, wrong=rng.choice((0.0, 0.1)))
-        walk = run.Walk(run.key_of(table_of(tasks)))
+        walk = Walk(steps_of(tasks).key)
         end = walk.run(1 << 40, walk.last, 2, CUT, 1 << 40)
         found += end == DONE
         assert (end == DEAD and walk.loss) or (end == DONE) == (twin(tasks) < 0)
@@ -116,9 +119,9 @@ def test_marks_remembered_on_the_way_are_those_of_a_walk_that_stops_there(seeds:
     for seed in seeds(40):
         rng = random.Random(f"marks/{seed}")
         tasks = register(rng, 120, rng.choice((5, 10)), unknown=rng.choice((0.0, 0.05)))
-        key = run.key_of(table_of(tasks))
+        key = steps_of(tasks).key
         most, every = rng.choice((1, 8)), rng.choice((3, 16))
-        walk, other = run.Walk(key), run.Walk(key)
+        walk, other = Walk(key), Walk(key)
         while walk.run(7, walk.last, most, CUT, 1 << 40, every) == STOPPED:
             pass
         for mark in walk.marks():
@@ -126,8 +129,7 @@ def test_marks_remembered_on_the_way_are_those_of_a_walk_that_stops_there(seeds:
             assert other.run(1 << 40, mark.k, most, CUT, 1 << 40) == DONE
             again = other.mark()
             assert (again.k, again.loss) == (mark.k, mark.loss)
-            assert np.array_equal(again.states, mark.states)
-            assert np.array_equal(again.bits, mark.bits)
+            assert np.array_equal(again.rows[:, :-1], mark.rows[:, :-1])
             compared += 1
             lossy += mark.loss
     assert compared > 7 * seeds.cases and seeds.cases / 2 < lossy < compared
@@ -140,12 +142,12 @@ def test_a_walk_that_begins_anew_at_each_mark_ends_where_its_twin_ends(seeds: Se
         rng = random.Random(f"anew/{seed}")
         clients, unknown = rng.choice((3, 8)), rng.choice((0.0, 0.05))
         tasks = register(rng, 60, clients, unknown=unknown, wrong=rng.choice((0.0, 0.4)))
-        walk, every = run.Walk(run.key_of(table_of(tasks))), rng.choice((1, 3, 16))
+        walk, every = Walk(steps_of(tasks).key), rng.choice((1, 3, 16))
         end = DONE
         while end == DONE and walk.step < walk.last:
             walk.begin(walk.mark())
             until = min(walk.step + every, walk.last)
-            end = walk.run(1 << 40, until, run.ALL, CUT, 1 << 40)
+            end = walk.run(1 << 40, until, ALL, CUT, 1 << 40)
         ends.append(-1 if end == DONE else walk.step - 1)
         assert ends[-1] == twin(tasks)
     assert 0.2 < sum(end >= 0 for end in ends) / len(ends) < 0.8
@@ -158,7 +160,7 @@ def test_a_window_that_joins_dies_only_where_there_is_no_order(seeds: Seeds) -> 
         unknown = rng.choice((0.0, 0.05))
         tasks = register(rng, 60, rng.choice((3, 8)), unknown=unknown, wrong=rng.choice((0.0, 0.2)))
         end = twin(tasks)
-        walk = run.Walk(run.key_of(table_of(tasks)))
+        walk = Walk(steps_of(tasks).key)
         for k in rng.sample(range(walk.last), 6):
             walk.begin(walk.window(k))
             if walk.run(1 << 40, walk.last, rng.choice((0, 1, 4, 1000)), JOIN, 1 << 40) == DEAD:
@@ -177,12 +179,12 @@ def test_windows_of_models_with_fewer_states_die_only_where_there_is_no_order(
         clients, wrong = rng.choice((3, 8, 12)), rng.choice((0.0, 0.0, 0.2))
         tasks = register(rng, 60, clients, unknown=rng.choice((0.0, 0.05)), wrong=wrong)
         end = twin(tasks)
-        key = run.key_of(table_of(tasks))
+        key = steps_of(tasks).key
         for apart in (1, 2):
             for blocks in partitions(len(key.next), apart):
                 made = project(key, blocks)
                 assert made is not None
-                walk, steps = run.Walk(made[0]), made[1]
+                walk, steps = made
                 for k in (0, rng.randrange(walk.last + 1)):
                     walk.begin(walk.window(k))
                     way = rng.choice((0, 1, 8, 1000)), JOIN, 1 << 40
@@ -203,9 +205,7 @@ class Wheel(Model):
 
 
 def test_an_operation_that_leads_from_one_block_to_two_leaves_no_easier_model() -> None:
-    scan = Scan(Wheel(), [Task("turn", None, None, 2 * i, 2 * i + 1, i) for i in range(4)])
-    assert scan.table.close(10, 100)
-    key = run.key_of(scan)
+    key = steps_of([Task("turn", None, None, 2 * i, 2 * i + 1, i) for i in range(4)], Wheel()).key
     assert [project(key, blocks) for blocks in partitions(3, 1)] == [None, None, None]
     assert project(key, np.arange(3, dtype=np.int32)) is not None
 
@@ -213,7 +213,7 @@ def test_an_operation_that_leads_from_one_block_to_two_leaves_no_easier_model() 
 def test_a_climb_says_what_the_twin_says(monkeypatch: pytest.MonkeyPatch, seeds: Seeds) -> None:
     """With marks so near and frontiers so narrow that all of it is needed."""
     for name, small in (("BASE", 1), ("EVERY", 4), ("MOST_MARKS", 4), ("SHORT", 2)):
-        monkeypatch.setattr(frontiers, name, small)
+        monkeypatch.setattr(climbing, name, small)
     ends = []
     for seed in seeds(40):
         rng = random.Random(f"climb/{seed}")
@@ -237,11 +237,11 @@ def test_a_model_made_of_another_is_not_relaxed_as_that_one() -> None:
 
 
 def test_kernel_grows_when_it_has_no_room(monkeypatch: pytest.MonkeyPatch, seeds: Seeds) -> None:
-    monkeypatch.setattr(run, "FIRST_ROOM", 2)
+    monkeypatch.setattr(walking, "FIRST_ROOM", 2)
     for seed in seeds(10):
         rng = random.Random(f"room/{seed}")
         tasks = register(rng, 120, 10, wrong=rng.choice((0.0, 0.1)))
-        assert compiled(tasks, run.SLICE) == twin(tasks)
+        assert compiled(tasks, SLICE) == twin(tasks)
 
 
 def test_kernel_takes_more_than_64_open_tasks() -> None:
@@ -250,11 +250,16 @@ def test_kernel_takes_more_than_64_open_tasks() -> None:
     late = [Task("read", None, 1, 700, 701, 154)]
     wrong = [Task("read", None, 9, 702, 703, 155)]
     for tasks in (writes + seen + late, writes + seen + late + wrong):
-        assert compiled(tasks, run.SLICE) == twin(tasks)
+        assert compiled(tasks, SLICE) == twin(tasks)
 
 
-def test_hard_history_is_left_to_the_kernel_and_decided() -> None:
+def test_hard_history_is_left_to_the_kernel_and_decided(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also on a machine where nothing was ever compiled, and long before Python has been at it for
+    as long as compiling takes."""
+    for name, value in {"MODE": "", "_work": Counter(), "_in_use": set()}.items():
+        monkeypatch.setattr(speeds, name, value)
+    monkeypatch.setattr(speeds, "_is_on_disk", lambda _: False)
     tasks = register(random.Random(3), 2_000, 30)
-    found, _ = now(CasRegister(), tasks, 2_000)
+    found, slices = now(CasRegister(), tasks, 2_000)
     assert found is not None and found.algorithm == "frontier kernel"
-    assert found.valid
+    assert found.valid and slices < 300

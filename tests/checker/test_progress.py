@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 from typing import Any
 
 import oracle
@@ -12,13 +13,14 @@ from oracle import is_legal
 from tests.seeds import Seeds
 from weaklink.checker.decide.decide import decide
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.encode.tasks import FOREVER, Task, until
-from weaklink.checker.kernels import dive
-from weaklink.checker.kernels.frontier import frontier as kernel_frontier
+from weaklink.checker.encode.tasks import FOREVER, Task, columns, until
 from weaklink.checker.models.register import CasRegister
+from weaklink.checker.search import dive
+from weaklink.checker.search.climb import climb
 from weaklink.checker.search.common import MOST_HARD, Meter, Progress, Scan
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
+from weaklink.checker.search.steps import laid_out
 
 
 def finish(work: Any, slices: int) -> Any:
@@ -40,16 +42,14 @@ def test_what_is_said_to_be_proved_has_an_order_and_an_order_proves_all(seeds: S
         found = encode(history, CasRegister(), "key").tasks
         tasks = list(found[0]) if found else []
         returns = [t.ret for t in tasks if t.must]
-        for search in (frontier, depth_first, kernel_frontier):
-            scan = Scan(CasRegister(), tasks)
-            assert scan.table.close(1000, 1000)
+        steps = laid_out(CasRegister(), columns(tasks))
+        for search in (frontier, depth_first, partial(climb, CasRegister())):
+            scan: Any = Scan(CasRegister(), tasks) if search in (frontier, depth_first) else steps
             progress = Progress()
             decision = finish(search(scan, Meter(1 << 40), progress), 1 << 40)
             ends.append(decision.valid)
             if decision.valid:
-                assert progress.proved == max(
-                    (scan.ends(k) for k in range(len(scan.returns))), default=-1
-                )
+                assert progress.proved == max(returns, default=-1)
             else:
                 assert progress.proved < scan.ends(decision.step) <= max(returns)
                 assert is_legal(CasRegister(), until(tasks, progress.proved))

@@ -6,16 +6,17 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
+import pytest
+
 from tests.seeds import Seeds
-from weaklink.checker.decide.decide import MOST_STEPS, laid_out
+from weaklink.checker import compiled
 from weaklink.checker.encode.tasks import FOREVER, Task, Tasks, columns
-from weaklink.checker.kernels.states import states_of
-from weaklink.checker.kernels.steps import Steps, steps_of
 from weaklink.checker.model import UNKNOWN, Head, same
 from weaklink.checker.models.lock import Mutex
 from weaklink.checker.models.register import CasRegister, Register
 from weaklink.checker.search.common import Scan
-from weaklink.checker.search.state_table import States, Table
+from weaklink.checker.search.state_table import MOST_ENTRIES, States, Table
+from weaklink.checker.search.steps import Steps, laid_out, states_of
 
 VALUES: tuple[Any, ...] = (None, 0, 1, True, "a", (1,), 2)
 
@@ -52,18 +53,18 @@ def of(heads: Sequence[Head]) -> Tasks:
     return Tasks([0], [1], [0], [0], heads)
 
 
-def scanned(model: Any, tasks: Sequence[Task], *, drop: bool = True) -> Scan:
-    scan = Scan(model, tasks, drop=drop)
-    assert scan.table.close(MOST_STEPS, MOST_STEPS)
+def scanned(model: Any, tasks: Sequence[Task]) -> Scan:
+    scan = Scan(model, tasks)
+    assert scan.table.close(MOST_ENTRIES, MOST_ENTRIES)
     return scan
 
 
 def assert_laid_out_alike(steps: Steps, scan: Scan) -> None:
-    lay = steps.layout
+    lay = steps.key
     assert lay.class_of.tolist() == scan.class_of
     assert lay.returns.tolist() == scan.returns
     assert [1 << int(slot) for slot in lay.slot] == scan.bits
-    assert (lay.wide, steps.bits) == (scan.wide, scan.wide + len(scan.lost))
+    assert lay.bits == scan.wide + len(scan.lost)
     assert [i for i in range(len(lay.order)) if lay.order[i] >= steps.last] == scan.lost
     assert lay.order[lay.returns].tolist() == list(range(steps.last))
     for k in range(steps.last):
@@ -82,22 +83,18 @@ def test_a_key_is_laid_out_as_the_scan_in_python_does(seeds: Seeds) -> None:
             heads: list[Head] = [("acquire", None, None), ("release", None, None)]
             class_of = [c % 2 for c in tasks.lists()[2]]
             tasks = Tasks(*tasks.lists()[:2], class_of, tasks.lists()[3], heads)
-        drop = seed % 3 > 0
-        scan = scanned(model, tasks, drop=drop)
-        states = states_of(model, tasks, MOST_STEPS)
-        assert states is not None
-        steps = Steps(states, tasks, drop=drop)
+        scan, steps = scanned(model, tasks), laid_out(model, tasks)
+        assert steps is not None
         assert_laid_out_alike(steps, scan)
-        assert_laid_out_alike(steps_of(scan), scan)
-        dropped += sum(task.ret == FOREVER for task in tasks) > len(scan.lost) and drop
+        dropped += sum(task.ret == FOREVER for task in tasks) > len(scan.lost)
     assert dropped > seeds.cases / 6
 
 
 def test_nothing_is_laid_out_where_there_are_too_many_states() -> None:
-    heads: list[Head] = [("write", i, None) for i in range(300)]
-    assert states_of(Register(), of(heads), 90_000) is None
-    found = states_of(Register(), of(heads), 90_300)
-    assert found is not None and found.next.shape == (301, 300)
+    heads: list[Head] = [("write", i, None) for i in range(224)]
+    assert states_of(Register(), of(heads)) is None
+    found = states_of(Register(), of(heads[:223]))
+    assert found is not None and found.next.shape == (224, 223)
 
 
 def numbered(model: Any, states: States, classes: Sequence[Head]) -> dict[int, Any]:
@@ -116,16 +113,20 @@ def numbered(model: Any, states: States, classes: Sequence[Head]) -> dict[int, A
     return found
 
 
-def test_a_registers_table_is_what_its_model_says(seeds: Seeds) -> None:
+@pytest.mark.parametrize("mode", ["never", "always"])
+def test_a_registers_table_is_what_its_model_says(
+    mode: str, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
+) -> None:
+    monkeypatch.setattr(compiled, "MODE", mode)
     for seed in seeds(200):
         rng = random.Random(f"table/{seed}")
         model = CasRegister(rng.choice((None, 0, True, (1,))))
         classes = list({repr(c): c for c in (some_class(rng) for _ in range(12))}.values())
-        states = states_of(model, of(classes), MOST_STEPS)
+        states = states_of(model, of(classes))
         assert states is not None
         found = numbered(model, states, classes)
         table = Table(model, classes)
-        assert table.close(MOST_STEPS, MOST_STEPS)
+        assert table.close(MOST_ENTRIES, MOST_ENTRIES)
         assert states.kinds.tolist() == table.kinds
         assert len(table.states) >= len(found)
         for c, landing in enumerate(table.landing):

@@ -9,16 +9,23 @@ import pytest
 
 from tests.seeds import Seeds
 from weaklink import KvAppend
+from weaklink.checker import compiled
 from weaklink.checker.encode.by_columns import by_columns
 from weaklink.checker.encode.encode import one_by_one
-from weaklink.checker.kernels.states import states_of
-from weaklink.checker.kernels.texts import DARK, texts
 from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, Head
 from weaklink.checker.search.state_table import ILLEGAL
+from weaklink.checker.search.steps import states_of
+from weaklink.checker.search.texts import DARK, texts
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INVOKE, OK, Op
 
 PARTS = ("a", "b", "ab", "ba", "aab", "")
+
+
+@pytest.fixture(autouse=True, params=["never", "always"])
+def speed(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+    """Each test runs with plain Python, and with machine code."""
+    monkeypatch.setattr(compiled, "MODE", request.param)
 
 
 def some_text(rng: random.Random) -> str:
@@ -124,7 +131,7 @@ def test_what_is_no_text_is_to_the_table_what_it_is_to_the_model(history: Histor
     where it was compared with."""
     by = by_columns(history, KvAppend(), "key")
     assert by is not None
-    states = states_of(KvAppend(), by.tasks[0], 1000)
+    states = states_of(KvAppend(), by.tasks[0])
     assert states is not None
     (head,) = one_by_one(history, KvAppend(), "key").tasks[0].classes
     assert (states.next[0, 0] == ILLEGAL) == (KvAppend().step("", *head) is None)

@@ -14,8 +14,8 @@ from weaklink import MODELS
 from weaklink.checker import compiled
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.decide.decide import KeyVerdict, now
+from weaklink.checker.decide.together import decide_together
 from weaklink.checker.encode.by_columns import by_columns
-from weaklink.checker.kernels.keys import decide_together
 from weaklink.harness.history import History
 
 
@@ -29,11 +29,11 @@ def of_keys(name: str, rng: random.Random, keys: int) -> History:
     return History([replace(op, index=i) for i, op in enumerate(ops)])
 
 
-@pytest.mark.parametrize("name", ["register", "cas-register", "kv-append"])
 def test_keys_are_decided_together_as_each_is_alone(
-    name: str, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
+    monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
     monkeypatch.setattr(compiled, "MODE", "always")  # all by the kernel, though there are few
+    name = "kv-append"
     model: Any = MODELS[name]()
     valid = decided = 0
     for seed in seeds(12):

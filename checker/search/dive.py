@@ -3,7 +3,7 @@
 It holds one configuration, goes from return to return, and where the task that returns has not been
 linearized yet it tries what looks best: the task that satisfies most observers, then others, and in
 the end it goes back to an earlier choice. It gives up where it does not get on, and forgets choices
-that are far back; then the climb of checker/kernels/frontier.py goes on from those that are left.
+that are far back; then the climb of checker/search/climb.py goes on from those that are left.
 
 A blind task is *settled* if at a moment while it was open the state was what it leads to, or
 another blind task was linearized: put there, the one just before the other, it is seen by nobody,
@@ -38,13 +38,11 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from weaklink.checker.compiled import machine_code
-from weaklink.checker.kernels.rows import ONE, count
-from weaklink.checker.kernels.run import Mark, open_at
-from weaklink.checker.kernels.steps import MUST
-from weaklink.checker.kernels.walk import Key
 from weaklink.checker.model import BLIND, OBSERVER
+from weaklink.checker.search.rows import GOLDEN, HALF, MIX, ONE, count
+from weaklink.checker.search.steps import MUST, Key, open_at
+from weaklink.checker.search.walk import Mark
 
-_OBSERVER, _BLIND = OBSERVER, BLIND
 DONE, LOST, STOPPED, DEAD = range(4)  # how a dive ends: with an order, in vain, ... with none
 
 PATIENCE = 2_000  # choices that it looks at without getting further than ever before
@@ -52,10 +50,8 @@ CHOICES = 1 << 12  # that are remembered
 BITS = 64
 FEW_STATES = 16  # of each of which it is kept what it fits: of more that is sooner asked
 SLICE = 20_000  # choices looked at between two times that a search can be stopped
-BACK = 16
-NONE, _ALL = np.uint64(0), np.uint64(0xFFFFFFFFFFFFFFFF)
-_GOLDEN, _MIX = np.uint64(0x9E3779B97F4A7C15), np.uint64(0xBF58476D1CE4E5B9)
-_HALF, _HIGH = np.uint64(32), np.uint64(40)
+BACK = 16  # steps from the furthest one to the last mark
+NONE, _HIGH = np.uint64(0), np.uint64(40)
 
 STEP, CALLED, STATE, TOP, BOTTOM, FAR, LOOKED, STUCK, IS_BACK, PLACES = range(10)  # of `at`
 OPEN, PUT, SETTLED, OBSERVERS, BLINDS = range(5)  # and of `bits`
@@ -74,8 +70,7 @@ class State(NamedTuple):
       whether the returning task was let pass as settled.
     - `held`, int32: the task that has each bit, and `its` class; `before`, int32: of each task, the
       one that had its bit before. `of`, uint64: the bits of each class. `fits`, uint64: for each
-      state what _fitting says of all that have a bit, where there are no more than FEW_STATES; and
-      `masks`, (classes, states): the same of a class, as all bits or none.
+      state what _fitting says of all that have a bit, where there are no more than FEW_STATES.
     - `seen`, uint64: configurations in which a choice was made, by their hash.
     """
 
@@ -86,7 +81,6 @@ class State(NamedTuple):
     its: Any
     of: Any
     fits: Any
-    masks: Any
     before: Any
     seen: Any
 
@@ -94,17 +88,18 @@ class State(NamedTuple):
 def beginning(key: Key) -> State:
     """Where a dive over a key begins."""
     tasks = len(key.class_of)
-    room = 1 << min(tasks, CHOICES - 1).bit_length()  # no more choices follow one another
+    room = 1
+    while room <= tasks and room < CHOICES:  # no more choices follow one another
+        room *= 2
     return State(
         np.zeros(PLACES, np.int64),
         np.zeros(5, np.uint64),
-        np.empty((room, 6), np.uint64),
+        np.zeros((room, 6), np.uint64),
         np.zeros(BITS, np.int32),
         np.zeros(BITS, np.int32),
         np.zeros(len(key.kinds), np.uint64),
         np.zeros(FEW_STATES, np.uint64),
-        np.zeros((len(key.kinds), FEW_STATES), np.uint64),
-        np.empty(tasks, np.int32),
+        np.zeros(tasks, np.int32),
         np.zeros((room, 3), np.uint64),
     )
 
@@ -154,52 +149,37 @@ class Dive:
         k, state, put, settled = map(int, choice[:TRIED])
         key = self._key
         done = good = used = 0
-        for task in open_at(key, k).tolist():
+        for task in open_at(key, k, key.called[k - 1] if k else 0).tolist():
             bit = 1 << int(key.slot[task])
             kind = key.kinds[key.class_of[task]]
-            if kind == _OBSERVER:
+            if kind == OBSERVER:
                 good |= put & bit
-            elif kind == _BLIND:
+            elif kind == BLIND:
                 good |= (put | settled) & bit
                 used |= put & bit
             elif key.must[task] == MUST:
                 done |= put & bit
             else:
                 used |= put & bit
-        bits = np.array([[done, good, used]], np.uint64)
-        return Mark(k, np.array([state], np.int32), bits, True)
+        return Mark(k, np.array([[done, good, used, state, 0]], np.uint64), loss=True)
 
 
-def begin(now):  # type: ignore[no-untyped-def]
-    """Let a dive over another key begin."""
-    now.at[:], now.bits[:], now.held[:], now.its[:], now.of[:], now.seen[:] = 0, 0, 0, 0, 0, 0
-
-
-def first_bit(bits):  # type: ignore[no-untyped-def]
+def _first_bit(bits: Any) -> Any:
     """The place of the lowest bit that is set."""
     return count(~bits & (bits - ONE))
 
 
-def _is_new(seen, k, state, put, settled):  # type: ignore[no-untyped-def]
+def _is_new(seen: Any, k: int, state: int, put: Any, settled: Any) -> Any:
     """Whether no choice was made here before, as far as is remembered; now one is."""
     place = np.uint64(k + 1) | np.uint64(state) << _HIGH
-    h = (place ^ put * _GOLDEN ^ (settled + ONE) * _MIX) * _GOLDEN
-    i = np.int64((h ^ h >> _HALF) & np.uint64(len(seen) - 1))
+    h = (place ^ put * GOLDEN ^ (settled + ONE) * MIX) * GOLDEN
+    i = np.int64((h ^ h >> HALF) & np.uint64(len(seen) - 1))
     is_new = seen[i, 0] != place or seen[i, 1] != put or seen[i, 2] != settled
     seen[i, 0], seen[i, 1], seen[i, 2] = place, put, settled
     return is_new
 
 
-def _match(key, masks):  # type: ignore[no-untyped-def]
-    """Fill in what fits what."""
-    for c in range(len(key.kinds)):
-        for s in range(len(key.next)):
-            after = key.next[s, c]
-            is_fit = after == s if key.kinds[c] == _BLIND else after >= 0
-            masks[c, s] = _ALL if is_fit else NONE
-
-
-def _hold(key, now, slot, task):  # type: ignore[no-untyped-def]
+def _hold(key: Key, now: State, slot: int, task: Any) -> None:
     """Give a bit to a task."""
     c = key.class_of[task]
     bit = ONE << np.uint64(slot)
@@ -207,21 +187,22 @@ def _hold(key, now, slot, task):  # type: ignore[no-untyped-def]
     now.of[now.its[slot]] &= ~bit
     now.of[c] |= bit
     now.held[slot], now.its[slot] = task, c
-    bits[OBSERVERS] = bits[OBSERVERS] & ~bit | bit * np.uint64(kind == _OBSERVER)
-    bits[BLINDS] = bits[BLINDS] & ~bit | bit * np.uint64(kind == _BLIND)
+    bits[OBSERVERS] = bits[OBSERVERS] & ~bit | bit * np.uint64(kind == OBSERVER)
+    bits[BLINDS] = bits[BLINDS] & ~bit | bit * np.uint64(kind == BLIND)
     if len(table) <= FEW_STATES:
         for s in range(len(table)):
-            now.fits[s] = now.fits[s] & ~bit | now.masks[c, s] & bit
+            is_fit = table[s, c] == s if kind == BLIND else table[s, c] >= 0
+            now.fits[s] = now.fits[s] & ~bit | bit * np.uint64(is_fit)
 
 
-def _fitting(key, now, state, tasks):  # type: ignore[no-untyped-def]
+def _fitting(key: Key, now: State, state: Any, tasks: Any) -> Any:
     """Of some tasks, given by their bits, the observers that a state satisfies, the blind ones that
     lead to it, and the updates that it allows."""
     if len(key.next) <= FEW_STATES:
         return now.fits[state] & tasks
     fitting = NONE
     while tasks:
-        slot = first_bit(tasks)
+        slot = _first_bit(tasks)
         bit = tasks & (~tasks + ONE)
         tasks ^= bit
         after = key.next[state, now.its[slot]]
@@ -230,16 +211,16 @@ def _fitting(key, now, state, tasks):  # type: ignore[no-untyped-def]
     return fitting
 
 
-def _best(key, now, state, left, settled, tried, its_slot):  # type: ignore[no-untyped-def]
+def _best(key: Key, now: State, state: Any, left: Any, settled: Any, tried: Any, x: int) -> Any:
     """The slot of the task to linearize next, of those that are `left` and were not tried, and 64
     times what it is worth; -1 where none is of use (R4). Of one class the first that returns is as
-    good as any (R2)."""
+    good as any (R2). `x` is the slot of the task that must return."""
     observers, blinds = now.bits[OBSERVERS] & left, now.bits[BLINDS] & left
-    its_bit = ONE << np.uint64(its_slot)
+    its_bit = ONE << np.uint64(x)
     best, order = np.int64(-1), np.int64(0)
     todo = left & ~tried & ~observers
     while todo:
-        slot = first_bit(todo)
+        slot = _first_bit(todo)
         bit = todo & (~todo + ONE)
         todo ^= bit
         after = key.next[state, now.its[slot]]
@@ -261,7 +242,7 @@ def _best(key, now, state, left, settled, tried, its_slot):  # type: ignore[no-u
     return best
 
 
-def go_on(limit, patience, key, now):  # type: ignore[no-untyped-def]
+def dive(limit: int, patience: int, key: Key, now: State) -> int:
     """Go on from where `now` says, looking at no more than `limit` choices; how it ends: DONE,
     STOPPED, LOST after `patience` choices without getting further than ever before, or DEAD at the
     furthest step."""
@@ -271,8 +252,6 @@ def go_on(limit, patience, key, now):  # type: ignore[no-untyped-def]
     far, looked, stuck, is_back = at[FAR], at[LOOKED], at[STUCK], at[IS_BACK]
     opened, put, settled = bits[OPEN], bits[PUT], bits[SETTLED]
     last, end = looked + limit, DONE
-    if c == 0 and len(key.next) <= FEW_STATES:
-        _match(key, now.masks)
     while k < len(key.returns):
         its_slot = key.slot[key.returns[k]]
         if not is_back:
@@ -316,7 +295,7 @@ def go_on(limit, patience, key, now):  # type: ignore[no-untyped-def]
             while c > key.called[k - 1]:
                 c -= 1
                 opened &= ~(ONE << np.uint64(key.slot[c]))
-                _hold(key, now, key.slot[c], now.before[c])
+                _hold(key, now, key.slot[c], np.int64(now.before[c]))
             k -= 1
             opened |= ONE << np.uint64(key.slot[key.returns[k]])
         its_slot = key.slot[key.returns[k]]
@@ -337,15 +316,10 @@ def go_on(limit, patience, key, now):  # type: ignore[no-untyped-def]
         state = np.int64(key.next[state, chosen])
         good = _fitting(key, now, state, left)
         put |= ONE << np.uint64(best & 63) | good & bits[OBSERVERS]
-        settled |= (left if key.kinds[chosen] == _BLIND else good) & bits[BLINDS]
+        settled |= (left if key.kinds[chosen] == BLIND else good) & bits[BLINDS]
         choices[i, TRIED] |= left & now.of[chosen]
         is_back = 0
     at[STEP], at[CALLED], at[STATE], at[TOP], at[BOTTOM] = k, c, state, top, bottom
     at[FAR], at[LOOKED], at[STUCK], at[IS_BACK] = far, looked, stuck, is_back
     bits[OPEN], bits[PUT], bits[SETTLED] = opened, put, settled
     return end
-
-
-def dive(limit, patience, key, now):  # type: ignore[no-untyped-def]
-    """Call `go_on` from Python."""
-    return go_on(limit, patience, key, now)

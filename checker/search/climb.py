@@ -1,6 +1,6 @@
-"""The just-in-time search, compiled: from both sides, with narrow frontiers first.
+"""The compiled search of a key with few states: from both sides, with narrow frontiers first.
 
-First there is a *dive* (checker/kernels/dive.py), which holds one configuration and finds an order
+First there is a *dive* (checker/search/dive.py), which holds one configuration and finds an order
 where that is easy. A *climb* keeps a few, the best ones. Where it comes to the end it has found an
 order; where it dies it has shown nothing, goes some way back, and tries again from there with more
 of them. What it dies of may be a violation: so *windows* are tried, too, which begin a little
@@ -21,12 +21,22 @@ from typing import Any
 
 import numpy as np
 
-from weaklink.checker.kernels import dive
-from weaklink.checker.kernels.run import ALL, MOST_MARKED, Mark, Pace, Walk, key_of
-from weaklink.checker.kernels.steps import MAY, MUST, Steps, steps_of
-from weaklink.checker.kernels.walk import CUT, DEAD, DONE, FULL, JOIN, Key
-from weaklink.checker.model import BLIND, OBSERVER, UPDATE
-from weaklink.checker.search.common import VALID_DECISION, Decision, Meter, Progress, Scan, Search
+from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model
+from weaklink.checker.search import dive
+from weaklink.checker.search.common import VALID_DECISION, Decision, Meter, Progress, Search
+from weaklink.checker.search.steps import MAY, MUST, Key, Steps, laid_out
+from weaklink.checker.search.walk import (
+    ALL,
+    CUT,
+    DEAD,
+    DONE,
+    FULL,
+    JOIN,
+    MOST_MARKED,
+    Mark,
+    Pace,
+    Walk,
+)
 
 BASE = 8  # rows of a climb that has met no difficulty
 EVERY = 32  # steps between two marks to go back to
@@ -37,25 +47,14 @@ BEYOND = 32  # steps that a longer window goes on after the place
 SHORT = 16  # steps of the first window
 LOOKS = 2_000  # configurations that are looked at in the first window
 
-
-Model = tuple[Walk, Any]  # a walk of a model, and the key's step for each of its own
-Make = Callable[[], "Model | None"]
-Easier = Callable[[], Steps | None]
+Easier = tuple[Walk, Any]  # a walk of an easier model, and the key's step for each of its own
 
 
-def frontier(
-    scan: Scan | Steps,
-    meter: Meter,
-    progress: Progress | None = None,
-    easier: Easier | None = None,
-) -> Search:
-    """The search as checker.search.frontier has it; the table of a scan must be closed. `easier`
-    gives the same key by a model that allows more (Model.relaxed): what has no order there has none
-    here."""
-    steps = steps_of(scan)
-    key, progress = key_of(steps), progress or Progress()
+def climb(model: Model, steps: Steps, meter: Meter, progress: Progress) -> Search:
+    """Search for an order and for a contradiction at once."""
+    key = steps.key
     lost = None
-    if steps.bits <= dive.BITS:
+    if key.bits <= dive.BITS:
         lost = dive.Dive(key)
         while (end := lost.go()) == dive.STOPPED:
             yield
@@ -63,7 +62,7 @@ def frontier(
         if end in (dive.DONE, dive.DEAD):
             return VALID_DECISION if end == dive.DONE else Decision(lost.step)
         progress.looked(steps, lost.step, lost.looked)
-    decision = yield from _Climb(steps, key, meter, progress, easier).decide(lost)
+    decision = yield from _Climb(model, steps, meter, progress).decide(lost)
     return decision
 
 
@@ -71,15 +70,14 @@ class _Climb:
     """The search over one key. `worst` is the furthest step that a climb has died at: all before it
     is proved linearizable; `tries` counts the climbs that died near it."""
 
-    def __init__(
-        self, steps: Steps, key: Key, meter: Meter, progress: Progress, easier: Easier | None
-    ) -> None:
+    def __init__(self, model: Model, steps: Steps, meter: Meter, progress: Progress) -> None:
+        self._model = model
         self._steps = steps
         self._meter = meter
         self._progress = progress
-        self._walk = Walk(key)
-        self._windows = _Windows(key, self._walk, steps, easier)
-        self._marks = [self._walk.start()]
+        self._walk = Walk(steps.key)
+        self._easier: dict[tuple[int, int], Easier | None] = {}
+        self._marks = [self._walk.window(0)]
         self._worst = -1
         self._tries = 0
         self._pace = Pace()
@@ -107,9 +105,7 @@ class _Climb:
         back."""
         self._worst = max(self._worst, near)
         self._tries += 1
-        step = yield from self._windows.look(
-            self._worst, self._tries - 1, spent, self._meter, self._pace
-        )
+        step = yield from self._windows(self._worst, self._tries - 1, spent)
         if step >= 0:
             return Decision(step, step <= self._worst)
         self._go_back()
@@ -157,70 +153,48 @@ class _Climb:
             half = MOST_MARKS // 2
             self._marks[:half] = self._marks[:half:2]
 
-
-class _Windows:
-    """Windows of one key, and of easier models of it, which are made when they are first asked
-    for."""
-
-    def __init__(self, key: Key, walk: Walk, steps: Steps, easier: Easier | None) -> None:
-        self._key = key
-        self._walk = walk
-        self._steps = steps
-        self._easier = easier
-        self._found: dict[int, list[Make]] = {}
-        self._models: dict[Make, Model | None] = {}
-
-    def look(
-        self, near: int, tries: int, spent: int, meter: Meter, pace: Pace
-    ) -> Generator[None, None, int]:
+    def _windows(self, near: int, tries: int, spent: int) -> Generator[None, None, int]:
         """A step at which a window that begins before step `near` dies, or -1; the more tries, the
         longer windows, and those of more models. `spent` is what the climb has looked at that died
         last: windows are not to take much longer."""
         size = SHORT << (2 * (tries - 1)) if tries else 0
         for apart in range(min(tries, 3)):  # first the key itself, then easier ones
-            for make in self._ways(apart):
-                if make not in self._models:
-                    self._models[make] = make()
-                    if pace.is_over(len(self._key.class_of) >> 3):
+            for which, make in enumerate(self._makers(apart)):
+                if (apart, which) not in self._easier:
+                    self._easier[apart, which] = make()
+                    if self._pace.is_over(len(self._steps.key.class_of) >> 3):
                         yield
-                model = self._models[make]
-                if model is None:
+                if (easier := self._easier[apart, which]) is None:
                     continue
-                walk, steps = model
+                walk, steps = easier
                 begin, end = bisect_left(steps, near - size), bisect_left(steps, near + 1)
                 until = min(walk.last, end + (BEYOND if tries > 2 else 0))
                 looks = min(LOOKS << (2 * (tries - max(1, apart))), max(LOOKS << 4, spent >> 3))
                 walk.begin(walk.window(begin))
-                outcome = yield from walk.go(until, 4 * size, JOIN, meter, pace, looks)
+                outcome = yield from walk.go(until, 4 * size, JOIN, self._meter, self._pace, looks)
                 if outcome == DEAD:
                     return int(steps[walk.step - 1])
         return -1
 
-    def _ways(self, apart: int) -> list[Make]:
-        """How to make the models that hold so many states apart; the key itself, where none."""
-        if apart not in self._found:
-            ways: list[Make] = [self._own] if apart == 0 else []
-            if apart > 0:
-                of = len(self._key.next)
-                ways = [partial(self._projected, blocks) for blocks in partitions(of, apart)]
-            if apart == 1:
-                ways.append(self._relaxed)
-            self._found[apart] = ways
-        return self._found[apart]
+    def _makers(self, apart: int) -> Iterator[Callable[[], Easier | None]]:
+        """What makes each model that holds so many states apart; for 0, the key's own."""
+        key = self._steps.key
+        if apart == 0:
+            yield lambda: (self._walk, range(self._walk.last))
+            return
+        for blocks in partitions(len(key.next), apart):
+            yield partial(project, key, blocks)
+        if apart == 1:
+            yield partial(_relaxed, self._model, self._steps)
 
-    def _own(self) -> Model | None:
-        return self._walk, range(self._walk.last)
 
-    def _projected(self, blocks: Any) -> Model | None:
-        projection = project(self._key, blocks)
-        return None if projection is None else (Walk(projection[0]), projection[1])
-
-    def _relaxed(self) -> Model | None:
-        steps = self._easier() if self._easier else None
-        if steps is None:
-            return None
-        places = np.searchsorted(self._steps.end_ranks(), steps.end_ranks())
-        return Walk(key_of(steps)), places
+def _relaxed(model: Model, steps: Steps) -> Easier | None:
+    """The key by a model that allows more (Model.relaxed), if there is one."""
+    relaxed = model.relaxed(steps.tasks.classes)
+    easier = relaxed and laid_out(relaxed[0], steps.tasks.with_classes(relaxed[1]))
+    if not easier:
+        return None
+    return (Walk(easier.key), np.searchsorted(steps.end_ranks(), easier.end_ranks()))
 
 
 # Easier models made from any table of states: states that are held for one.
@@ -241,9 +215,9 @@ def partitions(states: int, apart: int) -> Iterator[Any]:
         yield np.where(blocks == first, 0, np.where(blocks == 0, first, blocks))
 
 
-def project(key: Key, blocks: Any) -> tuple[Key, Any] | None:
-    """The key between blocks, without the tasks that it does not matter for, and for each of its
-    steps that of the key; None where a class leads from one block to two.
+def project(key: Key, blocks: Any) -> Easier | None:
+    """The key between blocks, without the tasks that it does not matter for. None where a class
+    leads from one block to two.
 
     Take a partition of the states into blocks in which every class of operations leads from one
     block to one block only, if it is legal in some state of it. An order that is legal in the table
@@ -265,14 +239,14 @@ def project(key: Key, blocks: Any) -> tuple[Key, Any] | None:
     stays = table == np.arange(count)[:, None]
     observes = np.all(stays | (table < 0), axis=0)
     blind = np.all((table >= 0) & (table == table[0]), axis=0)
-    kinds = np.where(observes, OBSERVER, np.where(blind, BLIND, UPDATE)).astype(np.int8)
+    kinds = np.where(observes, OBSERVER, np.where(blind, BLIND, UPDATE)).astype(np.int32)
     class_of = places.reshape(-1)[key.class_of].astype(np.int32)
     is_kept = ~np.all(stays, axis=0)[class_of] & ~(observes[class_of] & (key.must == MAY))
     tasks = np.flatnonzero(is_kept)
     by_order = np.argsort(key.order[tasks], kind="stable")
     order = np.empty(len(tasks), np.int32)
     order[by_order] = np.arange(len(tasks))
-    must = np.where(key.must[tasks] == MAY, MAY, MUST).astype(np.int8)
+    must = np.where(key.must[tasks] == MAY, MAY, MUST).astype(np.int32)
     returns = by_order[must[by_order] == MUST].astype(np.int32)
     steps = key.order[tasks[returns]]
     before = np.concatenate([[0], np.cumsum(is_kept)])
@@ -286,5 +260,6 @@ def project(key: Key, blocks: Any) -> tuple[Key, Any] | None:
         kinds,
         np.where(blind, table[0], -1).astype(np.int32),
         np.ascontiguousarray(table, np.int32),
+        int(key.slot[tasks].max(initial=0)) + 1,
     )
-    return projected, steps
+    return Walk(projected), steps
