@@ -7,7 +7,7 @@ from copy import copy
 from typing import Any
 
 import msgspec
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker import wording
@@ -17,11 +17,12 @@ from weaklink.checker.compiled import may_pay
 from weaklink.checker.decide.decide import KeyVerdict
 from weaklink.checker.decide.rounds import Reached, Rounds, deciding
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.encode.tasks import Encoded, Task
+from weaklink.checker.encode.tasks import Encoded
 from weaklink.checker.explain.explain import explain
-from weaklink.checker.explain.words.operations import say_at
+from weaklink.checker.explain.words.any_model import NO_ORDER
+from weaklink.checker.explain.words.phrases import say_at
+from weaklink.checker.explain.words.undecided import say_undecided, undecided
 from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
-from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
 from weaklink.harness.gc_paused import gc_paused
@@ -176,9 +177,7 @@ class _Judged:
             bad.sort(key=lambda place: self._when(history, place))
         data = self._data(bad)
         if bad and not explained:
-            last = say_at(history, self.verdicts[bad[0]].at).whole
-            cause = f"{last}, which no order of the operations allows"
-            return Result(INVALID, cause, data)
+            return Result(INVALID, say_at(history, self.verdicts[bad[0]].at).whole + NO_ORDER, data)
         if bad:
             anomalies = self._explain(history, bad[:explained], budget)
             left = len(bad) - 1
@@ -306,62 +305,3 @@ def ask_for_unique_values(encoded: Encoded) -> None:
                     f"operations {first} and {at} both write {wording.value(value)}{of}, where "
                     "every value should be written once"
                 )
-
-
-# What is known of a key that was not decided: how far it is linearizable, and what was hard.
-
-SHOWN = 3  # keys, and hard operations, that are named in the one sentence
-
-
-class Undecided(Struct, frozen=True):
-    """A key that was not decided.
-
-    Its history is proved linearizable up to and with the return at `proved_until` (ns since the
-    run's start; None where nothing is proved): what returned by then, `proved` of its `operations`,
-    has an order. `hard` are the operations (index of the invocation) between which there were most
-    orders to try, those without an answer first; `hardest` has the first few of them in words.
-    """
-
-    key: Any
-    operations: int
-    proved: int
-    proved_until: int | None
-    hard: tuple[int, ...]
-    hardest: tuple[str, ...]
-
-
-def undecided(history: History, key: Any, tasks: Sequence[Task], reached: Reached) -> Undecided:
-    """How far a key came, in the history's own times and indices."""
-    done = [task for task in tasks if task.ret <= reached.proved]
-    last = max(done, key=lambda task: task.ret, default=None)
-    until = history.ops[history.partner[last.at]].time if last else None
-    hard = tuple(history.index(at) for at in reached.hard)
-    phrases = [say_at(history, at) for at in reached.hard[:SHOWN]]
-    hardest = tuple(f"{phrase} ({phrase.came})" for phrase in phrases)
-    return Undecided(key, len(tasks), len(done), until, hard, hardest)
-
-
-def say_undecided(why: str, history: History, keys: int, left: Sequence[Undecided]) -> str:
-    """What was decided and what was not, and why, in one sentence."""
-    fine = keys - len(left)
-    if keys == 1:
-        return f"{why}: not decided; {_how_far(history, left[0])}{_hard(left[0])}"
-    decided = f"{fine} of {keys} keys decided" + (", all linearizable" if fine else "")
-    parts = [f"key {wording.value(key.key)}: {_how_far(history, key)}" for key in left[:SHOWN]]
-    more = f" (and {len(left) - SHOWN} more keys)" if len(left) > SHOWN else ""
-    return f"{why}: {decided}; {'; '.join(parts)}{more}{_hard(left[0])}"
-
-
-def _how_far(history: History, key: Undecided) -> str:
-    if key.proved_until is None:
-        return f"nothing is proved yet ({key.operations:,} operations)"
-    until = f"until {show(key.proved_until)}" if history.timed else "so far"
-    return f"linearizable {until} ({key.proved:,} of {key.operations:,} operations)"
-
-
-def _hard(key: Undecided) -> str:
-    """The operations that made a key hard, in words."""
-    if not key.hardest:
-        return ""
-    more = len(key.hard) - len(key.hardest)
-    return f"; hard to place: {', '.join(key.hardest)}" + (f" and {more} more" if more else "")

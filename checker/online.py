@@ -20,7 +20,7 @@ from msgspec import UNSET
 from weaklink.checker.calls import Unfit
 from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.explain.words.operations import say_at
+from weaklink.checker.explain.words.phrases import say_at
 from weaklink.checker.model import Model, freeze, tag
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import Alarm

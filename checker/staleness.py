@@ -52,8 +52,7 @@ from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import Chain, Violation
 from weaklink.checker.explain.core import Explanation, real_time
 from weaklink.checker.explain.explain import anomaly_of, explain
-from weaklink.checker.explain.words import lists
-from weaklink.checker.explain.words.operations import say
+from weaklink.checker.explain.words import counters_and_lists, phrases
 from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model, tag
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
@@ -268,7 +267,7 @@ class _Judging:
         """A read that is too many versions behind."""
         history = self._history
         last = max(late.tasks[:2], key=lambda task: task.ret if task.must else -1)
-        story = lists.tell(history, late, last)
+        story = counters_and_lists.tell(history, late, last)
         sentence, said = story.sentence, "writes took effect in another order than they were made"
         if late.tasks[1].f == "read":
             count, _ = behind(chain, history)[late.tasks[1].at]
@@ -372,11 +371,7 @@ def _by_node(chain: Chain, history: History) -> dict[Any, list[tuple[int, Task]]
 
 def tell_back(history: History, first: Task, second: Task) -> tuple[Task, Explanation]:
     """The story of two such reads; and the one that went back."""
-    late, early = say(history, second), say(history, first)
-    sentence = (
-        f"{late.whole}, {wording.gap(late.returned, early.returned)} {early} "
-        f"had {early.came}: the node went back to an older version"
-    )
+    sentence = f"{phrases.after(history, second, first)}: the node went back to an older version"
     edges = (real_time(first.at, second.at),)
     return second, Explanation((first, second), edges, sentence)
 

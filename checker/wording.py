@@ -1,4 +1,5 @@
-"""Operations in words, for the one sentence that explains an anomaly."""
+"""Values and operations as a sentence names them. Labels in pictures and tables are shorter, and
+are made by harness/report/words.py."""
 
 from __future__ import annotations
 
@@ -14,6 +15,7 @@ from weaklink.harness.op import OK
 
 RETURNS = ("read", "get", "increment", "contains", "generate", "txn")
 WRITES = ("write", "put", "cas")  # what they are answered beside the value is a version or a token
+UNANSWERED = "had no answer"
 MOST_PARTS = 12  # of a transaction that are told
 TAKES = ("dequeue", "pop", "extract-min")  # what they return is taken out
 
@@ -88,6 +90,15 @@ class Phrase(Struct, frozen=True):
         return f"{self} {self.came}{at}"
 
 
+def an(noun: str) -> str:
+    """A noun with its article.
+
+    >>> an("read"), an("increment")
+    ('a read', 'an increment')
+    """
+    return f"{'an' if noun[:1] in 'aeiou' else 'a'} {noun}"
+
+
 def few(texts: Sequence[str], most: int = 3) -> str:
     """The first of these, and how many more there are.
 
@@ -112,19 +123,15 @@ def keys(first: Any, count: int) -> str:
 
 def say(call: Call, timed: bool = True) -> Phrase:
     """An operation in words."""
-    op, done = call.invoke, call.completion
-    answered = done is not None and done.type != "info"
-    who = f"process {op.process}"
-    node = done.node if done is not None and done.node is not UNSET else op.node
-    if answered and node is not UNSET:
-        who += f" through {node}"
-    returned = done.time if timed and answered and done else None
-    return Phrase(_what(call), who, _came(call), returned)
+    who = f"process {call.invoke.process}"
+    if call.served_by and not call.is_unsure:
+        who += f" through {call.served_by}"
+    return Phrase(_what(call), who, _came(call), call.end if timed and not call.is_unsure else None)
 
 
 def _what(call: Call) -> str:
-    op, done = call.invoke, call.completion
-    parts = txn(done.value if done is not None and done.type == OK else op.value)
+    op = call.invoke
+    parts = txn(call.result if call.is_ok else op.value)
     if op.f == "txn" and parts:
         return f"txn ({parts})"
     of = "" if op.key is UNSET else f" of key {value(op.key)}"
@@ -159,7 +166,7 @@ def txn(parts: Any) -> str:
 def _came(call: Call) -> str:
     op, done = call.invoke, call.completion
     if done is None or done.type == "info":
-        return "had no answer"
+        return UNANSWERED
     if done.type != OK:
         if op.f in TAKES and done.error == "empty":
             return "found nothing"
@@ -175,22 +182,3 @@ def _came(call: Call) -> str:
     if op.f in RETURNS or op.f in TAKES or is_answer:
         return f"returned {value(done.value)}"
     return "was acknowledged"
-
-
-def had(phrase: Phrase) -> str:
-    """Say what had come of an operation: "write 7 by process 1 had been acknowledged"."""
-    if phrase.what.startswith(("read", "get")):
-        return f"a {phrase} had {phrase.came}"
-    if phrase.came.startswith("was refused"):
-        return f"{phrase} had been refused"
-    if phrase.came == "was committed":
-        return f"{phrase} had been committed"
-    done = phrase.came if phrase.came.startswith("returned") else "been acknowledged"
-    return f"{phrase} had {done}"
-
-
-def gap(later: Nanos | None, earlier: Nanos | None) -> str:
-    """How long after `earlier` something came, in words."""
-    if later is None or earlier is None:
-        return "after"
-    return "at the same moment as" if later == earlier else f"{show(later - earlier)} after"

@@ -74,6 +74,11 @@ class Call(Struct, frozen=True, gc=False):
         return None if self.completion is None else self.completion.value
 
     @property
+    def served_by(self) -> str:
+        """The node that answered, or else the one that was asked; "" where neither is known."""
+        return next((op.node for op in (self.last, self.invoke) if isinstance(op.node, str)), "")
+
+    @property
     def position(self) -> int | None:
         """The zxid, log index or version in the completion; None unless it is a whole number."""
         position = None if self.completion is None else self.completion.position

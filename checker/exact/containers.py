@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from weaklink.checker.compiled import may_pay, pays
@@ -21,6 +22,7 @@ from weaklink.checker.exact.lifetimes import (
     Violation,
 )
 from weaklink.checker.exact.unique_values import UNDECIDED
+from weaklink.checker.fewest import fewest
 from weaklink.checker.model import Model
 from weaklink.checker.search.common import finished
 
@@ -272,12 +274,10 @@ class Monitor:
         one value may be dropped: what has no order without them has none with them.)"""
         if contradiction is None or len(contradiction.lives) > SMALL:
             return contradiction
-        for one in list(contradiction.lives):
-            others = [other for other in contradiction.lives if other != one]
-            fewer = self.rules.few(box.values, others, _empties(contradiction))
-            if fewer is not None:
-                contradiction = fewer
-        return contradiction
+        judge = partial(self.rules.few, box.values)
+        empties = _empties(contradiction)
+        lives = fewest(contradiction.lives, lambda some: judge(some, empties) is not None)
+        return contradiction if lives == contradiction.lives else judge(lives, empties)
 
 
 def _empties(contradiction: Contradiction) -> list[Empty]:

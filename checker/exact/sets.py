@@ -15,6 +15,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
+from weaklink.checker.fewest import fewest
 from weaklink.checker.model import Model, tag
 from weaklink.checker.models.queue import Set, elements
 from weaklink.checker.search.common import halving
@@ -121,19 +122,13 @@ def violation(model: Model, tasks: Sequence[Task], end: int) -> Violation | None
 def _smallest(ops: list[Task], kind: str) -> list[Task]:
     """Drop the answers that a contradiction of this kind does not need (what only observes may be
     dropped: what has no order without it has none with it)."""
-    ops = [task for task in ops if task.must or task.f != "contains"]
-    size = len(ops)
-    while size:
-        at = 0
-        while at < len(ops):
-            out = [t for t in ops[at : at + size] if t.f == "contains"]
-            fewer = [task for task in ops if task not in out]
-            if out and kind_of(fewer, FOREVER - 1) == kind:
-                ops = fewer
-            else:
-                at += size
-        size //= 2
-    return ops
+    updates = [task for task in ops if task.f != "contains"]
+
+    def beside(answers: list[Task]) -> list[Task]:
+        return sorted(updates + answers, key=lambda task: task.call)
+
+    asked = [task for task in ops if task.f == "contains" and task.must]
+    return beside(fewest(asked, lambda some: kind_of(beside(some), FOREVER - 1) == kind))
 
 
 # Sets that only grow, and are read as a whole: elements added once, none removed.

@@ -36,6 +36,7 @@ from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import DOUBLED, PHANTOM, Chain, ordered
 from weaklink.checker.exact.unique_values import UNDECIDED, first_of
+from weaklink.checker.fewest import fewest
 from weaklink.checker.model import UNKNOWN, Model, same, tag
 from weaklink.checker.models.register import VersionedRegister, is_pair, version_in
 
@@ -92,27 +93,23 @@ def violation(
     happened, and if it did, then with the same answer."""
     verdict = judge(model, tasks, end)
     if isinstance(verdict, Violation) and verdict.kind == REFUSED and len(tasks) <= MOST_SHRUNK:
-        return _fewest(model, [task for task in tasks if task.call <= end], verdict, end)
+        return _fewest(model, [task for task in tasks if task.call <= end], end)
     return None if isinstance(verdict, int) else verdict
 
 
-def _fewest(model: Model, known: list[Task], smallest: Violation, end: int) -> Violation:
-    """Reduce a refusal's violation to the operations that it needs: those that made the versions up
-    to that of the refusal, or saw them. Each other operation is left out by way of trial, many at a
-    time first."""
-    size = len(known)
-    while size:
-        i = 0
-        while i < len(known):
-            fewer = [*known[:i], *known[i + size :]]
-            less = judge(model, fewer, end)
-            if isinstance(less, Violation) and less.kind == REFUSED:
-                known, smallest = fewer, less
-            else:
-                i += size
-        size //= 2
-    others = tuple(task for task in known if task.at != smallest.tasks[0].at)
-    return Violation(REFUSED, (smallest.tasks[0], *others), smallest.version)
+def _fewest(model: Model, known: list[Task], end: int) -> Violation:
+    """A refusal's violation with only the operations that it needs: those that made the versions up
+    to that of the refusal, or saw them."""
+
+    def refusal(tasks: list[Task]) -> Violation | None:
+        wrong = judge(model, tasks, end)
+        return wrong if isinstance(wrong, Violation) and wrong.kind == REFUSED else None
+
+    known = fewest(known, lambda tasks: refusal(tasks) is not None)
+    wrong = refusal(known)
+    assert wrong is not None
+    others = (task for task in known if task.at != wrong.tasks[0].at)
+    return Violation(REFUSED, (wrong.tasks[0], *others), wrong.version)
 
 
 def judge(

@@ -5,9 +5,8 @@ operation may have happened at any time after its call, with any result, or not 
 are *enough* if the history has no order even without all the others. Then none of the others
 matters: whatever it is, it only rules out more orders.
 
-All answers together are enough. They are left out by trial, many at a time first, and stay out only
-where the checker finds that there is still no order. So what remains is always enough, however soon
-the trials end.
+All answers together are enough. `fewest` leaves them out by trial, as long as the checker still
+finds no order. So what remains is always enough, however soon the trials end.
 """
 
 from __future__ import annotations
@@ -20,23 +19,21 @@ from itertools import islice
 from msgspec.structs import replace
 
 from weaklink.checker import wording
-from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import unanswered
-from weaklink.checker.encode.string_abstraction import live
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
-from weaklink.checker.explain.minimize import MOST_IDLE, without_idle
-from weaklink.checker.explain.words.operations import say
+from weaklink.checker.explain.core import MOST_NAMED, Core
+from weaklink.checker.explain.idle import without_idle
+from weaklink.checker.explain.trials import Trials
+from weaklink.checker.explain.words.phrases import say
+from weaklink.checker.fewest import fewest
 from weaklink.checker.model import OBSERVER, UNKNOWN, Model, is_bundled
 from weaklink.checker.models.lock import FencedLock, LeasedLock
 from weaklink.checker.models.register import VersionedRegister
-from weaklink.checker.search.common import SLICE
 from weaklink.harness.contracts.checker import Anomaly, Budget
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
 
-MOST_NAMED = 20  # operations that an explanation lists
 MOST_WORK = 40_000  # tasks and configurations that all trials may look at
-SLICES = 15  # of work for one trial; if it takes longer, the answers stay
 FEW_KINDS = 100  # of operations; among more it takes too long to find those that nobody can see
 OTHERS = "this may also rest on the answers to other operations{}, which are not shown"
 
@@ -48,10 +45,10 @@ class Answers:
     def __init__(
         self, history: History, model: Model, tasks: Sequence[Task], last: Task, budget: Budget
     ) -> None:
-        self._history, self._model, self._last, self._budget = history, model, last, budget
+        self._history, self._model, self._last = history, model, last
         self._tasks = {task.at: task for task in tasks if task.call <= last.ret}
         self._fs = {task.f for task in tasks}
-        self._work = MOST_WORK
+        self._trials = Trials(budget, MOST_WORK)
         self._failed = unanswered(history, model, _failures(history, model, last))
 
     def needed(self, named: Collection[int], likely: Collection[int] = ()) -> set[int]:
@@ -60,31 +57,18 @@ class Answers:
         are not reduced any further."""
         answered = {at for at, task in self._tasks.items() if task.must} | self._failed.keys()
         others = answered.difference(named)
-        if not others or self._are_enough(set(named)):
-            return set(named)
         if others.intersection(likely) and self._are_enough({*named, *likely}):
             others.intersection_update(likely)
-        kept = {*named, *others}
-        parts = [sorted(others, key=lambda at: (at in likely, at))] if self._work > 0 else []
-        while len(parts) <= MOST_NAMED and any(len(part) > 1 for part in parts):
-            parts = [half for part in parts for half in self._halves(part, kept)]
-        return kept
-
-    def _halves(self, part: list[int], kept: set[int]) -> list[list[int]]:
-        """The halves that must stay of a part that must. The other one is taken out of `kept`."""
-        if len(part) == 1:
-            return [part]
-        first, second = part[: len(part) // 2], part[len(part) // 2 :]
-        for out, left in ((first, second), (second, first)):
-            if self._work > 0 and self._are_enough(kept.difference(out)):
-                kept.difference_update(out)
-                return [left]
-        return [first, second]
+        if len(self._tasks) > MOST_WORK:
+            return {*named, *others}
+        in_turn = sorted(others, key=lambda at: (at in likely, at))
+        kept = fewest(in_turn, lambda some: self._are_enough({*named, *some}), MOST_NAMED)
+        return {*named, *kept}
 
     def _are_enough(self, kept: set[int]) -> bool:
         """Whether it is known that there is no order with only these answers."""
-        self._work -= len(self._tasks)
-        if self._work < 0 or self._budget.expired():
+        self._trials.work -= len(self._tasks)
+        if self._trials.are_over:
             return False
         # Which model fits a key depends on what was done with it, and so on what failed.
         sure = {self._tasks[at].f for at in kept if at in self._tasks}
@@ -94,16 +78,14 @@ class Answers:
 
     def _has_no_order(self, model: Model, kept: set[int]) -> bool:
         try:
-            tasks = _ranked(list(self._with_only(model, kept)))
-            if len(tasks) <= MOST_IDLE and len({(t.f, t.value) for t in tasks}) <= FEW_KINDS:
-                tasks = without_idle(model, tasks, [model.initial()])
-            verdict, spent = now(live(model, tasks), tasks, SLICES)
+            tasks, starts = _ranked(list(self._with_only(model, kept))), [model.initial()]
+            if len({(task.f, task.value) for task in tasks}) <= FEW_KINDS:
+                tasks = without_idle(model, tasks, starts)
+            return bool(self._trials.has_no_order(model, Core(tasks, starts)))
         except Exception:
             if is_bundled(model):
                 raise
             return False  # a user's model need not know UNKNOWN if all operations have answers
-        self._work -= spent * SLICE
-        return verdict is not None and not verdict.valid
 
     def _with_only(self, model: Model, kept: set[int]) -> Iterator[Task]:
         """The tasks with only these answers. What only observes is nothing without its answer."""
@@ -166,14 +148,12 @@ def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: M
     """The anomaly with every operation (by `at`) whose answer it rests on. Where they are too many
     to list, a note says of which kinds they are."""
     if len(needed) > MOST_WORK:  # too many even to look at
-        forgotten = anomaly.forgotten if anomaly.starts else ()
-        return replace(anomaly, forgotten=forgotten, notes=(OTHERS.format(""),))
+        return replace(anomaly, forgotten=(), notes=(OTHERS.format(""),))
     ats = sorted({*needed, *_no_echo(history, model, needed)})
     ops = {history.index(at): history.ops[at] for at in ats}
     shown = {*anomaly.core, *(index for fold in anomaly.folded for index in fold.ops)}
     missing = [index for index in ops if index not in shown]
-    if not anomaly.starts:  # else it only says of them that they may be over already
-        anomaly = replace(anomaly, forgotten=tuple(i for i in anomaly.forgotten if i not in ops))
+    anomaly = replace(anomaly, forgotten=tuple(i for i in anomaly.forgotten if i not in ops))
     if missing and len(anomaly.core) + len(missing) > MOST_NAMED:
         fs = ", ".join(sorted({ops[index].f for index in missing}))
         return replace(anomaly, notes=(OTHERS.format(f" ({fs})"),))

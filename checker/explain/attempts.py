@@ -16,12 +16,12 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from weaklink.checker.encode.tasks import Task, classes, until
-from weaklink.checker.explain import illegal_step
-from weaklink.checker.explain.core import Explanation
-from weaklink.checker.model import OBSERVER, Model, tag
-from weaklink.checker.search.state_table import Table
+from weaklink.checker.encode.tasks import Task, classes, forget, until
+from weaklink.checker.explain.core import Core, observing
+from weaklink.checker.explain.words.any_model import why_not
+from weaklink.checker.model import Model, tag
 from weaklink.harness.contracts.checker import Attempt, Budget, Refusal, Step
 from weaklink.harness.history import History
 
@@ -67,73 +67,46 @@ def how_far(
     model: Model,
     tasks: Sequence[Task],
     end: int,
-    story: Explanation,
+    core: Core | None,
     budget: Budget,
 ) -> tuple[Attempt, ...]:
-    """How far orders of tasks get up to the return of rank `end`, the end of a violating prefix;
-    none where that takes too long to say.
+    """How far orders get in the violating prefix that ends at rank `end`; none if that takes too
+    long to say.
 
-    Orders of the few operations that the story judges alone are followed more easily than those of
-    all. But of a value that nobody wrote these say too little: what was there instead is not of
-    them. Nor are a list or a count without all that was put into it. In a short history the longest
-    order of all comes last as well, so that there is an answer for each operation.
+    Orders of a `core` are easier to follow than those of all operations. It must lack no update
+    that would change why an order stops, or its reasons would be false. A core with one update says
+    too little, since what was there instead is not in it. In a short history the longest order of
+    all operations comes last as well, so that each operation has an answer.
     """
     count = bisect_right(tasks, end, key=lambda task: task.call)
-    prefix = until(tasks[:count], end) if count <= MOST_TASKS else []
-    ways: list[_Problem] = []
-    small = list(story.judged)
-    if story.starts or (small and _writers(model, small) > 1):
-        known = {task.at: task for task in (*story.core, *prefix)}
-        starts = story.starts or (model.initial(),)
-        late = {task.at: known[task.at].ret for task in small if task.at in known}
-        # With more known of their times they have no order either, and those there seem to be are
-        # orders that there were.
-        exact = [known.get(task.at, task) if task.call >= 0 else task for task in small]
-        assumed = bool(story.starts)
-        ways = [
-            _Problem(until(exact, end), starts, assumed, late),
-            _Problem(small, starts, assumed),
-        ]
     attempts: tuple[Attempt, ...] = ()
-    for problem in ways:
-        attempts = attempts or _attempts(history, model, problem, budget)
-    if prefix and (not attempts or len(small) < len(prefix) <= MOST_WHOLE):
-        most = FEW_LOOKS if attempts else MOST_LOOKS
-        whole = _Problem(prefix, (model.initial(),), looks=most, whole=True)
-        more = _attempts(history, model, whole, budget)[: 1 if attempts else MOST]
-        steps = {attempt.steps for attempt in attempts}
-        attempts += tuple(attempt for attempt in more if attempt.steps not in steps)
-    return attempts
-
-
-class _Problem(Struct, frozen=True):
-    """Tasks that have no order from any of `starts`; `assumed` where they begin in the middle of
-    the history. `late` has (by `at`) when those returned that may have happened or not."""
-
-    tasks: Sequence[Task]
-    starts: Sequence[Any]
-    assumed: bool = False
-    late: Mapping[int, int] = {}
-    looks: int = MOST_LOOKS
-    whole: bool = False
+    if core is not None and (core.is_cut or _writers(model, core.tasks) > 1):
+        attempts = _attempts(history, model, core, MOST_LOOKS, budget)
+        if attempts and not len(core.tasks) < count <= MOST_WHOLE:
+            return attempts
+    if count > MOST_TASKS:
+        return attempts
+    whole = Core(list(until(tasks[:count], end)), [model.initial()])
+    more = _attempts(history, model, whole, FEW_LOOKS if attempts else MOST_LOOKS, budget)
+    told = {attempt.steps for attempt in attempts}
+    more = more[: 1 if attempts else MOST]
+    return (*attempts, *(replace(one, whole=True) for one in more if one.steps not in told))
 
 
 def _writers(model: Model, tasks: Sequence[Task]) -> int:
     """How many tasks change the state."""
-    heads, class_of = classes(tasks)
-    kinds = Table(model, heads).kinds
-    return sum(kinds[c] != OBSERVER for c in class_of)
+    return len(tasks) - sum(map(observing(model, tasks), tasks))
 
 
 def _attempts(
-    history: History, model: Model, problem: _Problem, budget: Budget
+    history: History, model: Model, core: Core, looks: int, budget: Budget
 ) -> tuple[Attempt, ...]:
     """The longest partial orders, different by where and in which state they stop; none where an
     order is found, or that takes too long."""
     candidates: list[tuple[Stop, Reach]] = []
-    for start in problem.starts:
-        reach = Reach(model, problem.tasks, start, problem.late)
-        stops = reach.stops(budget, problem.looks)
+    for start in core.starts:
+        reach = Reach(model, core, start)
+        stops = reach.stops(budget, looks)
         if not stops:
             return ()
         candidates += [(stop, reach) for stop in stops]
@@ -142,18 +115,16 @@ def _attempts(
     for stop, reach in best:
         distinct.setdefault((stop.goal, tag(stop.way.state)), (stop, reach))
     most = list(distinct.values())[:MOST]
-    return tuple(_attempt(history, model, problem, stop, reach) for stop, reach in most)
+    return tuple(_attempt(history, model, core, stop, reach) for stop, reach in most)
 
 
 def _length(way: Way) -> int:
     return way.placed.bit_count()
 
 
-def _attempt(
-    history: History, model: Model, problem: _Problem, stop: Stop, reach: Reach
-) -> Attempt:
+def _attempt(history: History, model: Model, core: Core, stop: Stop, reach: Reach) -> Attempt:
     """Describe in words how far an order came, and why it stops there."""
-    tasks = problem.tasks
+    tasks = reach.tasks
     ways = stop.way.steps()
     left = max(len(ways) - MOST_STEPS, 0)
     states = [ways[left - 1].state if left else reach.start, *(w.state for w in ways[left:])]
@@ -167,12 +138,11 @@ def _attempt(
         for i, why in _refusals(model, tasks, stop, reach)
     ][:MOST_REFUSALS]
     before = [
-        Refusal(end[0].op, illegal_step.why(model, states[place], tasks[stop.goal]), place)
+        Refusal(end[0].op, why_not(model, states[place], tasks[stop.goal]), place)
         for place in _refused_before(ways[left:], states, tasks, stop, reach)
     ]
-    is_assumed = problem.assumed and not left
     refused = (*end, *before[:MOST_REFUSALS])
-    return Attempt(shown[0], steps, refused, left, is_assumed, problem.whole)
+    return Attempt(shown[0], steps, refused, left, core.is_cut and not left)
 
 
 def _refused_before(
@@ -194,11 +164,11 @@ def _refusals(
     """The tasks that could come next, each with the reason why it cannot; the one that must return
     comes first."""
     state = stop.way.state
-    yield stop.goal, illegal_step.why(model, state, tasks[stop.goal])
+    yield stop.goal, why_not(model, state, tasks[stop.goal])
     others = [i for i in reach.open(stop.way.placed, stop.goal) if i != stop.goal]
     for i in others:
         if reach.after(state, i) is None:
-            yield i, illegal_step.why(model, state, tasks[i])
+            yield i, why_not(model, state, tasks[i])
     for i in others:
         after = reach.after(state, i)
         if after is not None:
@@ -207,23 +177,19 @@ def _refusals(
 
 
 class Reach:
-    """What orders of some tasks can come to from one state."""
+    """What orders of a core can come to from one state."""
 
-    def __init__(
-        self, model: Model, tasks: Sequence[Task], start: Any, late: Mapping[int, int]
-    ) -> None:
-        self._tasks = tasks
-        self._model = model
-        self.start = start
+    def __init__(self, model: Model, core: Core, start: Any) -> None:
+        self._model, self.start = model, start
+        self.tasks = tasks = [forget(t) if t.at in core.optional else t for t in core.tasks]
         # For what need not be placed: the tasks that were called after it had returned.
         self._after = {
-            i: sum(1 << j for j, other in enumerate(tasks) if other.call > late[task.at])
-            for i, task in enumerate(tasks)
-            if not task.must and task.at in late
+            i: sum(1 << j for j, other in enumerate(tasks) if other.call > task.ret)
+            for i, task in enumerate(core.tasks)
+            if task.at in core.optional
         }
-        heads, self._class = classes(tasks)
-        table = Table(self._model, heads)
-        self._observes = [table.kinds[c] == OBSERVER for c in self._class]
+        self._class = classes(tasks)[1]
+        self._observes = list(map(observing(model, tasks), tasks))
         self._must = sum(1 << i for i, task in enumerate(tasks) if task.must)
         order = sorted(range(len(tasks)), key=lambda i: (tasks[i].ret, tasks[i].call))
         self._order = [i for i in order if tasks[i].must or not self._observes[i]]
@@ -232,15 +198,13 @@ class Reach:
 
     def after(self, state: Any, i: int) -> Any:
         """The state after a task, or None where it is not legal."""
-        task = self._tasks[i]
+        task = self.tasks[i]
         return self._model.step(state, task.f, task.value, task.result)
 
     def open(self, placed: int, goal: int) -> list[int]:
         """The tasks that could come next: called before the goal returned; by return."""
-        end = self._tasks[goal].ret
-        return [
-            i for i in self._order if self._tasks[i].call < end and not self._is_past(placed, i)
-        ]
+        end = self.tasks[goal].ret
+        return [i for i in self._order if self.tasks[i].call < end and not self._is_past(placed, i)]
 
     def _is_past(self, placed: int, i: int) -> bool:
         """Whether a task is placed, or it is too late for it."""
@@ -249,13 +213,13 @@ class Reach:
     def stops(self, budget: Budget, most: int) -> list[Stop]:
         """Every state that an order cannot go on from, with a short order to it, the last ones
         first; none where there is an order of all, or too much to look at."""
-        goals = [i for i in self._order if self._tasks[i].must]
+        goals = [i for i in self._order if self.tasks[i].must]
         done: set[int] = set()
         front = [Way(0, self.start)]
         deepest: list[Stop] = []
         for step, goal in enumerate(goals):
-            end = self._tasks[goal].ret
-            self._active = [i for i in self._order if self._tasks[i].call < end and i not in done]
+            end = self.tasks[goal].ret
+            self._active = [i for i in self._order if self.tasks[i].call < end and i not in done]
             front, stuck = self._towards(goal, front, budget, most)
             if self._looks > most or budget.expired():
                 return []

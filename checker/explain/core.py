@@ -7,44 +7,40 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.encode.string_abstraction import live
 from weaklink.checker.encode.tasks import Task, classes
-from weaklink.checker.explain import verify_core
-from weaklink.checker.explain.relaxed_search import RelaxedSearch, Unsure
 from weaklink.checker.model import OBSERVER, Model
 from weaklink.checker.search.state_table import Table
 from weaklink.harness.contracts.checker import Edge, Fold
 
+MOST_NAMED = 20  # operations that an explanation lists
+
 
 class Core(Struct, frozen=True):
-    """Tasks that have no order from any of `starts`, the states that the object may begin in;
-    `is_cut` says whether that is in the middle of the history, at `moment`. Those of `optional`
-    (by `at`) may have happened in their time or not."""
+    """Tasks that have no order from any of `starts`, the states that the object may begin in. They
+    begin at the rank `moment`, perhaps with an `anchor` (checker/explain/cuts.py). The `optional`
+    ones (by `at`) may have happened in their time or not."""
 
     tasks: list[Task]
     starts: list[Any]
-    is_cut: bool = False
-    optional: frozenset[int] = frozenset()
     moment: int = -1
+    anchor: Task | None = None
+    optional: frozenset[int] = frozenset()
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether it begins in the middle of the history."""
+        return self.moment >= 0
 
-def contradicts(model: Model, core: Core) -> bool | None:
-    """Whether a core has no order, judged alone: by the plainest search, or where that takes too
-    long, with what may have happened free to happen any number of times. None where that, too,
-    takes too long, or does not say."""
-    verdict = verify_core.has_no_order(model, core.tasks, core.starts, core.optional)
-    return _leniently(model, core) if verdict is None else verdict
+    @property
+    def sure(self) -> list[Task]:
+        """The tasks that must take effect."""
+        return [task for task in self.tasks if task.must and task.at not in self.optional]
 
-
-def _leniently(model: Model, core: Core) -> bool | None:
-    free = [task for task in core.tasks if task.at in core.optional]
-    required = [task for task in core.tasks if task.at not in core.optional]
-    observes = observing(model, core.tasks)
-    window = RelaxedSearch(live(model, core.tasks), core.starts, core.moment, free, observes)
-    try:
-        return True if window.order(required) is None else None
-    except Unsure:
-        return None
+    def precedes(self, task: Task) -> bool:
+        """Whether a task certainly comes after its beginning."""
+        if self.anchor is None:
+            return task.call >= self.moment
+        return task.at == self.anchor.at or task.call > self.anchor.ret
 
 
 def observing(model: Model, tasks: Sequence[Task]) -> Callable[[Task], bool]:
@@ -66,25 +62,26 @@ LEAST = 2  # operations between the ends of a chain: fewer are drawn as they are
 class Explanation(Struct, frozen=True):
     """What contradicts what: tasks of the core, edges between them by `at`, and the sentence.
 
-    `kind` is the kind of violation. `judged` are the tasks to judge alone, where they are not those
-    of the core: some may be without their answers, or nothing but a moment; `starts` are the
-    states they may begin in (none: the initial one). `more` tasks belong to it besides the core.
-    `failed` is an operation (by `at`) that failed, though somebody saw what it asked for.
-    `blamed` is the task that the sentence accuses, where that is not the one that returned last;
-    `newer` the one that shows what it should have seen. `needed` are the operations (by `at`) whose
-    answers it rests on, where that is known already (checker/explain/answers.py).
+    `kind` is the kind of violation. `verified` says whether the core contradicts itself when it is
+    judged alone, from the states `starts` (none: from the beginning). `more` tasks belong to it
+    besides the core. `blamed` is the task that the sentence accuses, where that is not the one that
+    returned last; `newer` the one that shows what it should have seen.
+
+    Operations by `at`: those of `free` may have happened or not. `failed` failed, though somebody
+    saw what it asked for. `needed` are those whose answers it rests on, if that is known already.
     """
 
     core: tuple[Task, ...]
     edges: tuple[Edge, ...]
     sentence: str
     kind: str = ""
-    judged: tuple[Task, ...] = ()
-    starts: tuple[Any, ...] = ()
+    verified: bool | None = None
+    starts: tuple[str, ...] = ()
     more: int = 0
-    failed: int | None = None
     blamed: Task | None = None
     newer: Task | None = None
+    free: frozenset[int] = frozenset()
+    failed: int | None = None
     needed: frozenset[int] = frozenset()
 
 

@@ -16,15 +16,18 @@ one that was done twice, or that has no place in the order. That one is worth ke
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from heapq import heappop, heappush
 from itertools import accumulate, pairwise
 from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.encode.string_abstraction import LiveTexts
 from weaklink.checker.encode.tasks import FOREVER, Task
+from weaklink.checker.explain.core import Core
+from weaklink.checker.explain.live_texts import LiveTexts
 from weaklink.checker.model import Model, tag
 
 MOST = 4_000  # configurations looked at
@@ -47,9 +50,8 @@ def _call(task: Task) -> int:
     return task.call
 
 
-def _later(a: Task, b: Task) -> Task:
-    """The one that returns later."""
-    return b if b.ret > a.ret else a
+def _return(task: Task) -> int:
+    return task.ret
 
 
 class _Others:
@@ -59,7 +61,7 @@ class _Others:
         self.called: list[Task] = sorted(tasks, key=_call)
         self._calls = [task.call for task in self.called]
         # up to each of them the one that is open the longest
-        self._longest: list[Task] = list(accumulate(self.called, _later))
+        self._longest: list[Task] = list(accumulate(self.called, partial(max, key=_return)))
 
     def first(self, time: int) -> Task | None:
         """A task that is open at this time, or else the next one that is called."""
@@ -70,24 +72,15 @@ class _Others:
 
 
 class RelaxedSearch:
-    """Orders of kept tasks among `others` (updates) that are free to come, from one of `starts` on,
-    in which the object is at `moment`."""
+    """Orders of kept tasks after a cut, whose other updates are free to come."""
 
-    def __init__(
-        self,
-        model: Model,
-        starts: Sequence[Any],
-        moment: int,
-        others: Sequence[Task],
-        observes: Callable[[Task], bool],
-    ) -> None:
-        self._model = model
-        self._moment = moment
-        self._free = [task for task in others if task.ret > moment]
+    def __init__(self, model: Model, cut: Core, observes: Callable[[Task], bool]) -> None:
+        self._model, self.cut = model, cut
+        self._free = [task for task in cut.tasks if not observes(task)]
         self._observes = observes
         self._states: list[Any] = []
         self._number: dict[Any, int] = {}
-        self._starts = [self._state(start) for start in starts]
+        self._starts = [self._state(start) for start in cut.starts]
         self._heads: dict[Any, int] = {}
         self._after: dict[tuple[int, int], int] = {}
         self.looks = 0  # configurations looked at so far
@@ -112,13 +105,20 @@ class RelaxedSearch:
             number = self._after[state, head] = -1 if after is None else self._state(after)
         return number
 
-    def order(self, required: Sequence[Task], most: int = MOST) -> list[Step] | None:
+    def has_no_order(self, required: Sequence[Task]) -> bool:
+        """Whether the kept tasks are known to contradict one another."""
+        try:
+            return self.order(required) is None
+        except Unsure:
+            return False
+
+    def order(self, required: Sequence[Task]) -> list[Step] | None:
         """An order of the kept tasks among others, or None: they contradict one another. Raises
-        Unsure where that takes more than so many configurations."""
+        Unsure where that takes too long."""
         self._begin(required)
         bound = len(self._starts) + len(self._others) + len(required)  # if each update leads to one
         if isinstance(self._model, LiveTexts):
-            bound = most  # texts that are looked for, and their beginnings
+            bound = MOST  # texts that are looked for, and their beginnings
         seen: dict[tuple[int, int], int] = {}
         ways: list[tuple[int, Task | None, int, int]] = []  # the way before; task, time, state
         heap: list[tuple[int, int, int, int]] = []  # time, the fewest left first, way, done
@@ -130,7 +130,7 @@ class RelaxedSearch:
                 heappush(heap, (time, -done.bit_count(), len(ways) - 1, done))
 
         for start in self._starts:
-            push(-1, 0, None, self._moment, start)
+            push(-1, 0, None, self.cut.moment, start)
         looks = 0
         while heap:
             time, _, way, done = heappop(heap)
@@ -141,7 +141,7 @@ class RelaxedSearch:
                 return self._steps(ways, way)
             looks += 1
             self.looks += 1
-            if looks > most or len(self._states) > bound:
+            if looks > MOST or len(self._states) > bound:
                 raise Unsure
             for task, bit, at, after in self._next(done, time, state):
                 push(way, done | bit, task, at, after)
@@ -176,7 +176,7 @@ class RelaxedSearch:
         if time >= until:
             return []  # something had returned that has not been placed
         successors = []
-        for i in self._first(near, time):
+        for i in near:
             task = self._required[i]
             at = max(time, task.call)
             if at >= until:
@@ -196,19 +196,6 @@ class RelaxedSearch:
                 successors.append((first, 0, at, after))
         return successors
 
-    def _first(self, near: Sequence[int], time: int) -> list[int]:
-        """Of kept tasks, by call, those that need to be tried next. One that can come as early as
-        another of its class, and returns no later, can change places with it in any order."""
-        by_class: dict[tuple[int, bool], list[int]] = {}
-        for i in near:
-            task = self._required[i]
-            best = by_class.setdefault((self._class_of[i], task.must), [])
-            if not best or task.ret < self._required[best[-1]].ret:
-                if task.call <= time:
-                    best.clear()
-                best.append(i)
-        return [i for best in by_class.values() for i in best]
-
     def _steps(self, ways: Sequence[tuple[int, Task | None, int, int]], way: int) -> list[Step]:
         steps = []
         while way >= 0:
@@ -217,12 +204,9 @@ class RelaxedSearch:
             way = before
         return steps[::-1]
 
-    def refuting(self, steps: Sequence[Step], among: Sequence[Task]) -> list[Task]:
-        """Of these tasks, those that refute an order: done twice, or without a place in it."""
-        count: dict[int, int] = {}
-        for step in steps:
-            if step.task is not None:
-                count[step.task.at] = count.get(step.task.at, 0) + 1
+    def refuting(self, steps: Sequence[Step]) -> list[Task]:
+        """The tasks after the cut that refute an order: done twice, or without a place in it."""
+        count = Counter(step.task.at for step in steps if step.task is not None)
         required = {task.at for task in self._required}
         ends = [FOREVER] * len(steps)  # what comes later must still be open
         for i in range(len(steps) - 2, -1, -1):
@@ -231,10 +215,11 @@ class RelaxedSearch:
             ends[i] = min(ends[i + 1], later.ret)
         return [
             task
-            for task in among
+            for task in self.cut.tasks
             if task.at not in required
+            and self.cut.precedes(task)
             and (
-                count.get(task.at, 0) > 1
+                count[task.at] > 1
                 or (task.must and task.at not in count and not self._fits(task, steps, ends))
             )
         ]

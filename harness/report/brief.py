@@ -38,7 +38,6 @@ from weaklink.harness.report.words import (
     at_time,
     clean,
     describe,
-    node_of,
     several,
     show_error,
     show_value,
@@ -273,7 +272,7 @@ def _operations(
             Operation(
                 index=i,
                 process=call.invoke.process,
-                node=node_of(call),
+                node=call.served_by,
                 key="" if call.invoke.key is UNSET else show_value(call.invoke.key),
                 what=_in_full(call),
                 outcome=call.outcome,
@@ -365,7 +364,7 @@ def _errors(history: History) -> tuple[str, ...]:
     for call in history.calls:
         done = call.completion
         if done is not None and done.type != OK:
-            through = f" through {node_of(call)}" if node_of(call) else ""
+            through = f" through {call.served_by}" if call.served_by else ""
             why = "no reason" if done.error is UNSET else show_error(done.code, 80)
             times.setdefault(f"{clean(done.f)}{through}: {why}", []).append(done.time)
     return tuple(

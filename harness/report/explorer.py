@@ -25,7 +25,6 @@ from weaklink.harness.report.words import (
     clean,
     describe,
     exact,
-    node_of,
     show_error,
     show_value,
     who,
@@ -296,7 +295,7 @@ def _lanes(
     lanes = []
     for process in sorted(by_process):
         own_calls = by_process[process]
-        nodes = sorted({node for call in own_calls if (node := node_of(call))})
+        nodes = sorted({node for call in own_calls if (node := call.served_by)})
         several = nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes"
         label = f"process {process}" + (f" → {several}" if nodes else "")
         core = max(rank.get(c.invoke.index, 0) for c in own_calls)
@@ -325,7 +324,7 @@ def _facts(call: Call) -> list[tuple[str, str]]:
     """Names and values of what else is known of an operation."""
     op, done = call.invoke, call.completion
     facts = [("process", str(op.process))]
-    node = node_of(call)
+    node = call.served_by
     if node:
         facts.append(("node", clean(node)))
     for name in ("key", "session"):

@@ -14,7 +14,7 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.canvas import width
-from weaklink.harness.report.words import READS, describe, node_of, show_value
+from weaklink.harness.report.words import READS, describe, show_value
 
 MAX_LANES, MAX_OPS, MAX_CORE = 11, 70, 12
 SIZE = 9.0  # points, of a bar's words
@@ -156,7 +156,7 @@ def lanes(
 
 
 def _label(process: int, calls: Sequence[Call]) -> str:
-    nodes = list(dict.fromkeys(node for call in calls if (node := node_of(call))))
+    nodes = list(dict.fromkeys(node for call in calls if (node := call.served_by)))
     several = ", ".join(nodes) if len(nodes) < 3 else f"{len(nodes)} nodes"
     return f"process {process}" + (f" → {several}" if nodes else "")
 

@@ -20,7 +20,7 @@ from weaklink.harness.message_log import Sent, messages
 from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width
 from weaklink.harness.report.colour import INK, OUTCOME_COLOURS, RED, SOFT, band_colour
 from weaklink.harness.report.lanes import core_of
-from weaklink.harness.report.words import at_time, clean, describe, node_of, show_value
+from weaklink.harness.report.words import at_time, clean, describe, show_value
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -82,7 +82,7 @@ def _with_room(own: Sequence[Sent], between: Sequence[Sent], core: Sequence[Call
     for sent in sorted(between, key=lambda sent: sent.sent):
         ends = sent.by, sent.message.dest
         news = (*ends, str(sent.message.body.get("type")), sent.received is None)
-        at_work = any(node_of(c) in ends and c.invoke.time <= sent.sent <= c.end for c in core)
+        at_work = any(c.served_by in ends and c.invoke.time <= sent.sent <= c.end for c in core)
         rank = 0 if at_work else 1 if news not in seen else 2
         order.append((rank, end - sent.sent if rank == 2 else sent.sent, len(order), sent))
         seen.add(news)

@@ -223,17 +223,9 @@ def _error(error: Any) -> str:
     return show_error(code_of(error), 20)
 
 
-def node_of(call: Call) -> str:
-    """The node that answered, or else the one that was asked; "" where neither is known."""
-    for op in (call.completion, call.invoke):
-        if op is not None and isinstance(op.node, str):
-            return op.node
-    return ""
-
-
 def who(call: Call) -> str:
     """ "process 3 → n2", or without the node where it is not known."""
-    node = node_of(call)
+    node = call.served_by
     return f"process {call.invoke.process}" + (f" → {node}" if node else "")
 
 

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import random
+from pathlib import Path
 from typing import Any
 
 import oracle
 import pytest
 from by_hand import lost, merged, ok
+from msgspec.structs import replace
+from test_oracle import small
 
 from tests.seeds import Seeds
 from weaklink import MODELS, CasRegister, KvAppend, Mutex, Register, check
 from weaklink.checker.encode.encode import encode
+from weaklink.checker.linearizable import division
+from weaklink.checker.model import OBSERVER
 from weaklink.harness.contracts.checker import INVALID, Attempt
 from weaklink.harness.history import History
+from weaklink.harness.readers.foreign import load
 
 
 def tried(history: History, model: Any) -> tuple[Attempt, ...]:
@@ -178,9 +184,54 @@ def test_every_model_says_what_it_is_and_why_it_refuses(name: str, rows: Any, wh
 
 
 def test_a_reentrant_lock_says_how_often_it_is_held() -> None:
-    """The core needs only one of the two acquires; the order of all operations has both."""
+    """The core needs only one of the two acquires, but an order must have both."""
     found = tried(asked(*(("acquire", None, None, by) for by in (0, 0, 1))), "reentrant-mutex")
     assert [attempt.refusals[0].why for attempt in found] == [
-        "not possible: the lock is held by 0",
-        "not possible: the lock is held by 0, 2 times",
+        "not possible: the lock is held by 0, 2 times"
     ]
+
+
+def test_a_lock_is_not_said_to_be_held_because_its_release_is_not_in_the_core() -> None:
+    history = load(Path(__file__).parent / "cases" / "token-given-twice.jsonl")
+    (only,) = tried(history, "fenced-lock")
+    assert only.refusals[0].why == "returned 34, but the lock is free, after token 34"
+
+
+def test_a_cas_is_not_refused_because_the_write_that_it_saw_is_not_in_the_core() -> None:
+    writes = [("write", value) for value in (1, 2, 1, 3)]
+    (only,) = tried(asked(*writes, ("cas", [3, 2]), ("read", None, 1)), "cas-register")
+    assert only.refusals[0].why == "returned 1, but the value is 2"
+
+
+def test_a_chain_whose_beginning_is_not_in_the_core_is_not_refused_for_that() -> None:
+    chain = [("cas", [i, i + 1]) for i in range(2_500)]
+    found = tried(asked(("write", 0), *chain, ("read", None, 2_498)), "cas-register")
+    assert all(attempt.refusals[0].why.startswith("returned 2498") for attempt in found)
+
+
+@pytest.mark.parametrize("name", MODELS)
+def test_no_order_stops_for_want_of_an_update_that_it_leaves_out(name: str, seeds: Seeds) -> None:
+    """An order has every update that had returned by then. That of a register may leave out
+    writes, but none after which it could have gone on."""
+    checked = 0
+    for seed in seeds(60):
+        model, history = small(name, random.Random(f"left out/{name}/{seed}"))
+        history = History([replace(op, index=i) for i, op in enumerate(history)])
+        result = check(history, model)
+        if result.verdict != INVALID:
+            continue
+        model, split = division(history, model, "key")
+        encoded, anomaly = encode(history, model, split), result.anomalies[0]
+        tasks = {task.at: task for task in encoded.tasks[encoded.keys.index(anomaly.key)]}
+        model = model.of([task.f for task in tasks.values()])
+        updates = [t for t in tasks.values() if model.kind(t.f, t.value, t.result) != OBSERVER]
+        for attempt in (one for one in anomaly.attempts if not one.assumed):
+            checked += 1
+            goal, order = tasks[attempt.refusals[0].op], [tasks[s.op] for s in attempt.steps]
+            left_out = [task for task in updates if task.ret < goal.ret and task not in order]
+            if type(model) in (Register, CasRegister):
+                late = (t for t in left_out if all(t.ret > step.call for step in order))
+                head = goal.f, goal.value, goal.result
+                left_out = [t for t in late if model.step((t.written,), *head)]
+            assert not left_out, (history.ops, attempt)
+    assert checked > seeds.cases / 20

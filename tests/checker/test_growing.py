@@ -36,7 +36,7 @@ def test_two_reads_that_go_back_are_told_with_the_change_between() -> None:
     rows = (lost(0, 0, "append", 7), ok(1, 2, 1, "read", [7]), ok(3, 4, 2, "read", []))
     result = check(merged(*rows), Kv())
     assert result.cause == (
-        "read by process 2 returned [] at 4 ms, 2 ms after read by process 1 had returned [7]"
+        "read by process 2 returned [] at 4 ms, 2 ms after a read by process 1 had returned [7]"
     )
     assert len(nx.find_cycle(result.anomalies[0].graph)) == 3
 

@@ -109,7 +109,7 @@ def test_a_stale_read_is_told_with_what_it_lacks() -> None:
 def test_reads_that_go_back_are_told() -> None:
     seen = ok(0, 9, 0, "add", 5), read(1, 2, 1, [5])
     assert said(*seen, read(3, 4, 2, [])) == (
-        "read by process 2 returned [] at 4 ms, 2 ms after read by process 1 had returned [5]"
+        "read by process 2 returned [] at 4 ms, 2 ms after a read by process 1 had returned [5]"
     )
 
 

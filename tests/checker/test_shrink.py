@@ -14,14 +14,17 @@ from oracle import is_legal
 from tests.seeds import Seeds
 from weaklink import MODELS
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.decide.decide import now
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.encode.string_abstraction import live, without_dark
 from weaklink.checker.encode.tasks import Task, forget
 from weaklink.checker.explain import minimize, verify_core
-from weaklink.checker.explain.core import Core, contradicts
-from weaklink.checker.explain.minimize import anchored, without_idle
-from weaklink.checker.explain.unknown_start import Anywhere, From, Starts
+from weaklink.checker.explain.core import Core
+from weaklink.checker.explain.cuts import Cuts
+from weaklink.checker.explain.idle import without_idle
+from weaklink.checker.explain.live_texts import live, without_dark
+from weaklink.checker.explain.relaxed_search import RelaxedSearch
+from weaklink.checker.explain.searched import contradicts
+from weaklink.checker.explain.trials import Trials
+from weaklink.checker.fewest import fewest
 from weaklink.harness.history import History
 
 
@@ -73,7 +76,7 @@ def test_keeping_only_some_answers_never_accuses(name: str, seeds: Seeds) -> Non
         if not must:
             continue
         kept = rng.sample(must, rng.randint(1, len(must)))
-        core = minimize.Trials(Starts(model, tasks), kept[0], Unlimited()).core_with(kept)
+        core = minimize.core_of(Cuts(model, tasks), kept)
         assert any(is_legal(model, core.tasks, s) for s in core.starts), (tasks, core)
         cores += core.is_cut
     assert cores > seeds.cases / 8
@@ -83,15 +86,14 @@ def test_keeping_only_some_answers_never_accuses(name: str, seeds: Seeds) -> Non
 def test_an_order_from_anywhere_is_one_from_some_state(name: str, seeds: Seeds) -> None:
     count = {True: 0, False: 0}
     for rng, model, tasks in some(name, seeds(100)):
-        starts = Starts(model, tasks).among(tasks, 0)
+        starts = Cuts(model, tasks).at(0).starts
         starts = rng.sample(starts, rng.randint(1, len(starts)))
         legal = any(is_legal(model, tasks, s) for s in starts)
-        anywhere = Anywhere(model, starts)
-        found, _ = now(anywhere, [*anywhere.start_tasks(), *tasks], 100)
-        assert found is not None and found.valid is legal, (starts, tasks)
+        trials = Trials(Unlimited(), 10**6)
+        assert trials.has_no_order(model, Core(tasks, starts, 0)) is (not legal), (starts, tasks)
         for start in starts:
-            alone_, _ = now(From(model, start), tasks, 100)
-            assert alone_ is not None and alone_.valid is is_legal(model, tasks, start)
+            alone = trials.has_no_order(model, Core(tasks, [start], 0))
+            assert alone is (not is_legal(model, tasks, start))
         count[legal] += 1
     assert min(count.values()) > seeds.cases / 10
 
@@ -106,12 +108,8 @@ def has_order_without_some(model: Any, start: Any, core: Core) -> bool:
     return False
 
 
-def kept_core(model: Any, tasks: Any, last: Task, budget: Any) -> Core:
-    return minimize.core_by_trials(Starts(model, tasks), last, budget)
-
-
 @pytest.mark.parametrize("name", ["register", "cas-register", "kv", "mutex", "kv-append"])
-@pytest.mark.parametrize("how", [minimize.shrink, kept_core])
+@pytest.mark.parametrize("how", [minimize.shrink, minimize.by_trials])
 def test_every_core_contradicts_itself(name: str, how: Any, seeds: Seeds) -> None:
     """The oracle finds no order of the core, from any state that it may begin in."""
     cores = 0
@@ -119,7 +117,7 @@ def test_every_core_contradicts_itself(name: str, how: Any, seeds: Seeds) -> Non
         if is_legal(model, tasks):
             continue
         last = max((t for t in tasks if t.must), key=lambda t: t.ret)
-        core = how(model, tasks, last, Unlimited())
+        core = how(Cuts(model, tasks), last, Unlimited())
         assert last.at in {t.at for t in core.tasks}
         for start in core.starts:
             assert not has_order_without_some(model, start, core), (tasks, core)
@@ -135,16 +133,25 @@ def test_an_order_of_the_history_is_one_whatever_is_kept(name: str, seeds: Seeds
     for rng, model, tasks in some(name, seeds(100)):
         if not is_legal(model, tasks) or not any(t.must for t in tasks):
             continue
-        hunt = minimize.Hunt(Starts(model, tasks), next(t for t in tasks if t.must), Unlimited())
-        moment = rng.choice([-1, rng.choice(tasks).call])
-        window = hunt._window(moment, hunt._after(moment))
+        cuts, moment = Cuts(model, tasks), rng.choice([-1, rng.choice(tasks).call])
+        cut = cuts.at(moment)
         after = [t for t in tasks if t.must and t.call >= moment]
-        if window is None or not after:
+        if not cut.starts or not after:
             continue
         tried += 1
         kept = rng.sample(after, rng.randint(1, len(after)))
-        assert window.order(kept) is not None, (moment, kept, tasks)
+        search = RelaxedSearch(model, cut, cuts.observes)
+        assert search.order(kept) is not None, (
+            moment,
+            kept,
+            tasks,
+        )
     assert tried > seeds.cases / 8
+
+
+def anchored(model: Any, tasks: list[Task], last: Task) -> Core | None:
+    hunt = minimize.Hunt(Cuts(model, tasks), last, Unlimited())
+    return hunt.smallest(hunt.anchors(), minimize.MOST_ANCHORED)
 
 
 def test_no_legal_store_of_texts_has_a_core_that_begins_with_an_anchor(seeds: Seeds) -> None:
@@ -152,7 +159,7 @@ def test_no_legal_store_of_texts_has_a_core_that_begins_with_an_anchor(seeds: Se
     for _, model, tasks in some("kv-append", seeds(100), 12):
         if is_legal(model, tasks):
             for last in (t for t in tasks if t.must):
-                assert anchored(model, tasks, last, Unlimited()) is None, (tasks, last)
+                assert anchored(model, tasks, last) is None, (tasks, last)
                 tried += 1
     assert tried > seeds.cases
 
@@ -162,7 +169,7 @@ def test_a_core_of_texts_that_begins_with_an_anchor_contradicts_itself(seeds: Se
     for _, model, tasks in some("kv-append", seeds(100), 10):
         if is_legal(model, tasks):
             continue
-        core = anchored(model, tasks, max(tasks, key=returned), Unlimited())
+        core = anchored(model, tasks, max(tasks, key=returned))
         if core is not None:
             assert not has_order_without_some(model, core.starts[0], core), (tasks, core)
             cut += core.is_cut
@@ -184,7 +191,8 @@ def test_what_leads_only_to_texts_that_nobody_looks_for_makes_no_difference(seed
     dropped = 0
     for rng, model, whole in some("kv-append", seeds(150)):
         tasks = [forget(t) if rng.random() < 0.5 else t for t in whole]
-        left = without_dark(tasks, "", {t.at for t in tasks if not t.must})
+        optional = frozenset(t.at for t in tasks if not t.must)
+        left = without_dark(model, Core(tasks, [""], optional=optional)).tasks
         dropped += len(left) < len(tasks)
         assert is_legal(model, left, "") is is_legal(model, tasks, ""), (tasks, left)
     assert dropped > seeds.cases / 8
@@ -193,5 +201,19 @@ def test_what_leads_only_to_texts_that_nobody_looks_for_makes_no_difference(seed
 def test_all_values_that_nobody_looks_for_are_one() -> None:
     model = MODELS["register"]()
     tasks = [Task("read", None, 3, 0, 1, 0), Task("write", 4, 4, 2, 3, 1)]
-    starts = Starts(model, tasks).among(tasks, 0)
+    starts = Cuts(model, tasks).at(0).starts
     assert [repr(s[0]) for s in starts] == ["3", "another value"]
+
+
+def test_the_fewest_are_enough_and_none_of_them_can_go(seeds: Seeds) -> None:
+    for seed in seeds(100):
+        rng = random.Random(seed)
+        ways = [set(rng.sample(range(30), rng.randrange(6))) for _ in range(3)]
+
+        def is_enough(kept: list[int], ways: list[set[int]] = ways) -> bool:
+            return any(way.issubset(kept) for way in ways)
+
+        kept = fewest(range(30), is_enough)
+        assert kept == sorted(kept) and is_enough(kept)
+        assert not any(is_enough([i for i in kept if i != out]) for out in kept)
+        assert is_enough(fewest(range(30), is_enough, most=1))

@@ -1,4 +1,4 @@
-"""Queues, stacks and priority queues: which operations contradict one another, and how.
+"""Queues, stacks and priority queues in words: values that came out twice, late or never.
 
 Every edge is forced: rt by real time, taken by the value that was taken, order where one value
 leaves before another, unseen where a take comes before the put of what would be in its way.
@@ -14,109 +14,90 @@ from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact.lifetimes import EMPTY, PHANTOM, TWICE, Pair, Violation
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time, real_time_edges
-from weaklink.checker.explain.words.operations import lookalike, say
+from weaklink.checker.explain.words import phrases
+from weaklink.checker.explain.words.phrases import Case, say
+from weaklink.checker.model import UNKNOWN, same
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 
+BOXES = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
 DONE = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted"}
+
+
+def headline(case: Case) -> str | None:
+    """What happened to a queue or a stack, where that is simple."""
+    box, tasks, wrong = BOXES[case.name], case.tasks, case.wrong
+    if wrong.f not in wording.TAKES or wrong.result is UNKNOWN:
+        return None
+    if wrong.result is None or case.story.kind == EMPTY:
+        return f"the {box} said that it was empty when it was not"
+    value = wording.value(wrong.result)
+    puts = [t for t in tasks if t.f not in wording.TAKES and t.call < wrong.ret]
+    put = sum(same(task.value, wrong.result) for task in puts)
+    takes = [t for t in tasks if t.f in wording.TAKES and t.ret <= wrong.ret]
+    if not put:
+        return f"the {box} delivered {value}, which nobody had put in"
+    if sum(same(task.result, wrong.result) for task in takes) > put:
+        return f"the {box} delivered {value} {'twice' if put == 1 else 'too often'}"
+    return f"the {box} delivered {value} out of order"
 
 
 def tell(history: History, violation: Violation, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
+    first, second, lives = violation.first, violation.second, violation.lives
     if violation.kind == PHANTOM:
-        sentence, edges = _tell_phantom(history, violation)
+        assert first is not None
+        sentence, edges = _tell_phantom(history, first, lives[0].put if lives else None)
     elif violation.kind == TWICE:
-        sentence, edges = _tell_twice(history, violation)
+        assert first is not None and second is not None
+        sentence = phrases.both(history, second, first, f"it was {DONE[lives[0].put.f]} once")
+        edges = [_taken(Pair(lives[0].put, take)) for take in (first, second)]
     else:
         sentence, edges = _tell_order(history, violation), _forced(violation)
-        if violation.wild:
-            sentence += _despite_wild_takes(violation)
-        named = [violation.first, *(pair.put for pair in violation.lives)]
-        if all(task is None or task.at != last.at for task in named):
-            sentence += f", as {say(history, last).whole} shows"
+        if wild := violation.wild:
+            takes = wild[0].f if len(wild) == 1 else f"{len(wild)} operations {wild[0].f}"
+            sentence += f", whatever the {takes} without an answer took"
+        sentence += phrases.shown_by(history, last, [first, *(pair.put for pair in lives)])
     story = explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
-    first = violation.first
-    is_named = first is not None and sentence.startswith(say(history, first).whole)
-    return replace(story, blamed=first) if is_named and first and first.must else story
+    is_named = first is not None and first.must and sentence.startswith(say(history, first).whole)
+    return replace(story, blamed=first) if is_named else story
 
 
-def _despite_wild_takes(violation: Violation) -> str:
-    """Say that takes without an answer do not explain it either."""
-    takes = violation.wild[0].f
-    if len(violation.wild) == 1:
-        return f", whatever the {takes} without an answer took"
-    return f", whatever the {len(violation.wild)} operations {takes} without an answer took"
-
-
-def _tell_phantom(history: History, violation: Violation) -> tuple[str, list[Edge]]:
-    take = violation.first
-    assert take is not None
-    phrase = say(history, take)
-    if not violation.lives:
-        return (
-            f"{phrase.whole}, which nobody had put in{lookalike(history, take.at, take.result)}",
-            [],
-        )
-    put = violation.lives[0].put
-    late = say(history, put)
+def _tell_phantom(history: History, take: Task, put: Task | None) -> tuple[str, list[Edge]]:
+    if put is None:
+        nobody = phrases.nobody(history, take.at, take.result, "put in")
+        return f"{say(history, take).whole}, {nobody}", []
     edges = [real_time(take.at, put.at), _taken(Pair(put, take))]
-    return f"{phrase.whole}, before {late} was called", edges
-
-
-def _tell_twice(history: History, violation: Violation) -> tuple[str, list[Edge]]:
-    assert violation.first is not None and violation.second is not None
-    put = violation.lives[0].put
-    first, second = say(history, violation.first), say(history, violation.second)
-    sentence = f"{second.whole}, and {first.whole}: it was {DONE[put.f]} once"
-    return sentence, [_taken(Pair(put, take)) for take in (violation.first, violation.second)]
+    return phrases.too_soon(history, take, put), edges
 
 
 def _tell_order(history: History, violation: Violation) -> str:
     """What came out of its turn, and what was in the way."""
-    values = [wording.value(pair.put.value) for pair in violation.lives]
+    first, lives = violation.first, violation.lives
+    values, f = [wording.value(pair.put.value) for pair in lives], lives[0].put.f
+    if first is None or (violation.kind != EMPTY and f == "push" and len(lives) != 2):
+        return (
+            f"no order of the pushes and pops of {phrases.listed(values, 'and')} is that of a "
+            "stack: at each moment one of them was inside, so one of them had to be pushed first "
+            "and popped last, and none can be"
+        )
+    whole = say(history, first).whole
     if violation.kind == EMPTY:
-        assert violation.first is not None
-        return f"{say(history, violation.first).whole}, though {_inside(values)}"
-    first = violation.lives[0]
-    if first.put.f == "push":
-        return _tell_stuck(history, violation, values)
-    assert first.take is not None
-    whole = say(history, first.take).whole
-    if first.put.f == "insert":
+        return f"{whole}, though {_inside(values)}"
+    if f == "insert":
         return f"{whole}, though {_inside(values[1:])} and goes first"
-    other = violation.lives[1]
-    return (
-        f"{whole}, though {values[1]} had been enqueued before it {_not_yet_taken(history, other)}"
-    )
+    how = "pushed onto" if f == "push" else "enqueued before"
+    sentence = f"{whole}, though {values[1]} had been {how} it and was still there"
+    if lives[1].take is None:
+        return sentence
+    take = say(history, lives[1].take)
+    return f"{sentence}: {take.what} of it by {take.who} was only called later"
 
 
 def _inside(values: Sequence[str]) -> str:
     if len(values) == 1:
         return f"{values[0]} was inside all the time"
-    return f"at each moment one of {', '.join(values[:-1])} and {values[-1]} was inside"
-
-
-def _not_yet_taken(history: History, pair: Pair) -> str:
-    """Say that a value had not been taken yet."""
-    if pair.take is None:
-        return "and was still there"
-    phrase = say(history, pair.take)
-    return f"and was still there: {phrase.what} of it by {phrase.who} was only called later"
-
-
-def _tell_stuck(history: History, violation: Violation, values: Sequence[str]) -> str:
-    first = violation.lives[0]
-    if first.take is not None and len(violation.lives) == 2:
-        above = violation.lives[1]
-        whole = say(history, first.take).whole
-        return (
-            f"{whole}, though {values[1]} had been pushed onto it {_not_yet_taken(history, above)}"
-        )
-    several = f"{', '.join(values[:-1])} and {values[-1]}"
-    return (
-        f"no order of the pushes and pops of {several} is that of a stack: at each moment one of "
-        "them was inside, so one of them had to be pushed first and popped last, and none can be"
-    )
+    return f"at each moment one of {phrases.listed(values, 'and')} was inside"
 
 
 def _forced(violation: Violation) -> list[Edge]:

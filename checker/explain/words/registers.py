@@ -1,9 +1,4 @@
-"""Explanations of registers with unique values: which operations contradict one another, and how.
-
-Every edge is forced: rt by real time, wr by the value that was read, ww where one value came before
-another (a compare-and-set, or a pair in real time), rw where a read came before the write that
-ended its value. The story is a cycle of them.
-"""
+"""Registers in words: stale reads, lost writes, lost updates, values that nobody wrote."""
 
 from __future__ import annotations
 
@@ -16,18 +11,148 @@ from weaklink.checker import wording
 from weaklink.checker.encode.tasks import CAS, READ, REFUSED, WRITE, Task
 from weaklink.checker.encode.values import Values
 from weaklink.checker.exact import unique_values
+from weaklink.checker.exact.unique_values import Violation
 from weaklink.checker.explain.core import CHAINED, Explanation, real_time
-from weaklink.checker.explain.words.operations import failed, lookalike, say
-from weaklink.checker.model import freeze, same
+from weaklink.checker.explain.words import phrases
+from weaklink.checker.explain.words.phrases import Case, say
+from weaklink.checker.model import READS, UNKNOWN, Model, freeze, same
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL
 
+OPERATIONS = frozenset({*READS, *wording.WRITES, "refused"})
+MODELS = ("register", "cas-register", "kv", "kv-append")
 
-def tell(
-    history: History, values: Values, violation: unique_values.Violation, last: Task
+
+def is_register(case: Case) -> bool:
+    """Whether the key was only read, written and compared."""
+    return case.name in MODELS and all(task.f in OPERATIONS for task in case.tasks)
+
+
+def headline(case: Case) -> str | None:
+    """What happened to a register, where that is simple."""
+    model, tasks, story, wrong = case.model, case.tasks, case.story, case.wrong
+    if wrong.f == "refused" and (wrong.result is UNKNOWN or same(wrong.result, wrong.value[0])):
+        return "a compare-and-set was refused, though the value matched"
+    if wrong.f not in (*READS, "cas", "refused"):
+        return None
+    seen = _seen(wrong)
+    value = wording.value(seen)
+    did = f"{case.node() or 'a read'} returned {value}"
+    if wrong.f not in READS:
+        did = f"a compare-and-set {'matched' if wrong.f == 'cas' else 'found'} {value}"
+    if not _writers(tasks, seen, wrong) and not _is_initial(model, seen):
+        if story.failed is not None:
+            return f"{did}, though the write of that value had failed"
+        return f"{did}, which nobody had written"
+    rivals = (t for t in story.core if t.f == "cas" and t.must and t != wrong)
+    is_once = len(_writers(tasks, seen, wrong)) + _is_initial(model, seen) == 1
+    if wrong.f == "cas" and is_once and any(same(t.value[0], seen) for t in rivals):
+        return f"lost update: two compare-and-sets both replaced {value}"
+    before = (t for t in story.core if t.f in (*READS, *wording.WRITES) and t.ret < wrong.call)
+    others = [t for t in before if not same(_left(t), seen)]
+    write = _overwriter(model, tasks, seen, wrong)
+    newer = story.newer or max(others, key=_age, default=write)  # the one that is drawn
+    if newer is None:
+        return None
+    new = wording.value(_left(newer))
+    if write and (reads := _reads_without(case, write, seen)):
+        lost = wording.value(write.written)
+        return f"lost write: {lost} was acknowledged, but all {reads} later reads returned {value}"
+    kind = "stale read: " if wrong.f in READS else ""
+    return f"{kind}{did} after {new} had been {'read' if newer.f in READS else 'written'}"
+
+
+def _reads_without(case: Case, write: Task, old: Any) -> int:
+    """How many reads came after a write, if they show that it is gone: all returned the `old`
+    value, they are several, and the node that had acknowledged it was asked, too. Else 0."""
+    reads = [t for t in case.tasks if t.f in READS and t.must and t.call > write.ret]
+    is_asked = case.node(write) in map(case.node, reads)
+    is_gone = len(reads) > 1 and is_asked and all(same(read.result, old) for read in reads)
+    return len(reads) if is_gone else 0
+
+
+def with_older_read(case: Case, last: Task) -> Explanation:
+    """The story of two operations that saw different values after both were written, told of the
+    read that saw the older one. Either could be right alone, so the violation is only complete with
+    the `last`; but where that saw the write which was acknowledged later, it is the innocent one.
+    Any other story stays as it is."""
+    model, tasks, story = case.model, case.tasks, case.story
+    if not is_register(case) or not last.must or last.f not in (*READS, "cas"):
+        return story
+    new = _seen(last)
+    writers = _writers(tasks, new, last)
+    if not writers or _overwriter(model, tasks, new, last):
+        return story
+    newest = max(writers, key=_age)
+    seers = [t for t in story.core if t.f in READS and t.must and t != last]
+    for read in (t for t in seers if not same(t.result, new)):
+        older = _writers(tasks, read.result, read)
+        proofs = [t for t in (newest, *seers) if t.ret < read.call and same(_left(t), new)]
+        if proofs and older and max(map(_age, older)) < _age(newest):
+            return _told_of(case.history, story, read, proofs[0], last)
+    return story
+
+
+def _told_of(
+    history: History, story: Explanation, read: Task, proof: Task, last: Task
 ) -> Explanation:
+    still = f"{wording.value(_seen(last))} was still there when {say(history, last).whole}"
+    sentence = f"{phrases.after(history, read, proof)}, and {still}"
+    seen = (edge for edge in story.edges if edge.kind == "wr")
+    edges = (*seen, real_time(proof.at, read.at), _older(read.at, proof.at))
+    core = story.core if proof in story.core else (proof, *story.core)
+    return replace(story, core=core, sentence=sentence, edges=edges, blamed=read, newer=proof)
+
+
+def _age(write: Task) -> int:
+    """When a write was acknowledged, or else called."""
+    return write.ret if write.must else write.call
+
+
+def _seen(task: Task) -> Any:
+    """The value that a read, a compare-and-set or a refusal found."""
+    return task.value[0] if task.f == "cas" else task.result
+
+
+def _left(task: Task) -> Any:
+    """The value that was there after a read or a write."""
+    return task.result if task.f in READS else task.written
+
+
+def _writers(tasks: Sequence[Task], value: Any, seer: Task) -> list[Task]:
+    """The writes of a value that were called in time for the `seer` to see them."""
+    writes = (t for t in tasks if t.f in wording.WRITES and t.call < seer.ret and t != seer)
+    return [task for task in writes if same(task.written, value)]
+
+
+def _is_initial(model: Model, value: Any) -> bool:
+    read = "read" if "read" in (model.fs or ()) else "get"
+    return model.step(model.initial(), read, None, value) is not None
+
+
+def _overwriter(model: Model, tasks: Sequence[Task], value: Any, seer: Task) -> Task | None:
+    """The last write of another value that was certainly done after every write of this one, and
+    before the `seer` was called."""
+    writers = _writers(tasks, value, seer)
+    if not writers and not _is_initial(model, value):
+        return None
+    over = max((task.ret for task in writers), default=-1)
+    writes = (t for t in tasks if t.f in wording.WRITES and over < t.call and t.ret < seer.call)
+    return max((t for t in writes if not same(t.written, value)), key=_age, default=None)
+
+
+def _older(read: int, write: int) -> Edge:
+    return Edge(read, write, "rw", "saw an older value than this")
+
+
+# Registers with unique values. Every edge is forced: rt by real time, wr by the value that was
+# read, ww where one value came before another (a compare-and-set, or a pair in real time), rw where
+# a read came before the write that ended its value. The story is a cycle of them.
+
+
+def tell(history: History, values: Values, violation: Violation, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     teller = _Teller(history, values, last)
     tell_of = {
@@ -58,9 +183,7 @@ class _Teller:
             tasks.append(self._last)
         return Explanation(tuple(tasks), tuple(dict.fromkeys(edges)), sentence)
 
-    # One value too few or too many
-
-    def phantom(self, violation: unique_values.Violation) -> Explanation:
+    def phantom(self, violation: Violation) -> Explanation:
         """A value that was read before anybody had written it."""
         first, needs = violation.tasks[0], violation.tasks[-1]
         task = self._v.tasks[needs]
@@ -72,7 +195,7 @@ class _Teller:
             whole += f", though {wording.value(wanted)} had not been written"
         writer = self._writer(self._v.old[needs])
         if writer is None:
-            source, why = failed(self._history, self._last.at, wanted)
+            source, why = phrases.failed(self._history, self._last.at, wanted)
             whole += f", {why}" if why else self._never(wanted, task.f == "cas")
             return replace(self._story(violation.tasks, (), whole), failed=source)
         called = self._history.ops[self._at(writer)].time
@@ -94,23 +217,22 @@ class _Teller:
         asked, ended = (self._history.ops[i] for i in (at, self._history.partner[at]))
         if ended.type == FAIL and asked.f == "cas" and same(freeze(asked.value[1]), wanted):
             return ", which nobody else asked for"
-        like = lookalike(self._history, self._last.at, wanted)
         if is_said:
-            return like
-        return f", which nobody had written{like}"
+            return phrases.lookalike(self._history, at, wanted)
+        return f", {phrases.nobody(self._history, at, wanted, 'written')}"
 
-    def clash(self, violation: unique_values.Violation) -> Explanation:
+    def clash(self, violation: Violation) -> Explanation:
         """Compare-and-sets that exclude each other, or a refusal that contradicts itself."""
-        phrases = [self._say(i) for i in violation.tasks]
+        said = [self._say(i) for i in violation.tasks]
         if violation.kind == unique_values.IMPOSSIBLE:
-            sentence = f"{phrases[0].whole}, though that is the value it compared with"
+            sentence = f"{said[0].whole}, though that is the value it compared with"
         elif violation.kind == unique_values.DOUBLE_CAS:
             sentence = (
-                f"{phrases[-2].whole} and {phrases[-1].whole}: both took effect, though the value "
+                f"{said[-2].whole} and {said[-1].whole}: both took effect, though the value "
                 "they compared with was there only once"
             )
         else:
-            each = ", ".join(map(str, phrases))
+            each = ", ".join(map(str, said))
             sentence = f"no write leads to {each}: each follows only from another of them"
         if violation.proof:
             seen = ", ".join(self._say(i).whole for i in violation.proof)
@@ -118,9 +240,7 @@ class _Teller:
         core = (*violation.proof, *violation.tasks)
         return self._story(core, self._reads_from(core), sentence)
 
-    # Order
-
-    def between(self, violation: unique_values.Violation) -> Explanation:
+    def between(self, violation: Violation) -> Explanation:
         """Two blocks, each before the other in real time."""
         assert violation.first is not None and violation.second is not None
         core = (*violation.proof, *violation.tasks)
@@ -150,8 +270,7 @@ class _Teller:
         if after is None or back < 0:
             return []
         if self._is_last_seer(back):
-            label = "saw an older value than this"
-            return [Edge(self._at(back), self._at(after), "rw", label)]
+            return [_older(self._at(back), self._at(after))]
         before, chained = self._own_writer(a), self._own_writer(back)
         if chained is None or chained == before:
             return []
@@ -162,7 +281,7 @@ class _Teller:
         """Whether this is the operation that cannot be placed, and it saw a value."""
         return self._at(i) == self._last.at and self._v.kind[i] != WRITE
 
-    def inside(self, violation: unique_values.Violation) -> Explanation:
+    def inside(self, violation: Violation) -> Explanation:
         """An operation that returned before one was called that a chain of compare-and-sets puts
         before it."""
         assert violation.first is not None
@@ -170,13 +289,12 @@ class _Teller:
         core = (*violation.proof, *violation.tasks)
         edges = [*self._reads_from(core), self._real_time(later, earlier)]
         if self._v.kind[earlier] == READ:  # else the chain itself closes the cycle
-            for i in violation.tasks:
-                if self._v.kind[i] == CAS and self._v.old[i] == self._v.old[earlier]:
-                    label = "saw an older value than this"
-                    edges.append(Edge(self._at(earlier), self._at(i), "rw", label))
+            v = self._v
+            ends = (i for i in violation.tasks if v.kind[i] == CAS and v.old[i] == v.old[earlier])
+            edges += [_older(self._at(earlier), self._at(i)) for i in ends]
         return self._story(core, edges, self._words((violation.first,)))
 
-    def kept(self, violation: unique_values.Violation) -> Explanation:
+    def kept(self, violation: Violation) -> Explanation:
         """A refusal of the value that was there all the time."""
         assert violation.first is not None
         early, refused = violation.first
@@ -185,8 +303,7 @@ class _Teller:
         sentence = f"{phrase.whole}, though the value was {value} all that time"
         if early >= 0:
             edges.append(self._real_time(early, refused))
-            sentence += f": {self._say(early)} had been answered"
-            sentence += " before it was called"
+            sentence += f": {self._say(early)} had been answered before it was called"
         if violation.second is not None:
             late = self._say(violation.second[1])
             edges.append(self._real_time(refused, violation.second[1]))
@@ -241,9 +358,7 @@ class _Teller:
         """The failing operation and what had been answered before it was called; else the facts."""
         for a, b in pairs:
             if a >= 0 and self._at(b) == self._last.at:
-                late, early = self._say(b), self._say(a)
-                gap = wording.gap(late.returned, early.returned)
-                return f"{late.whole}, {gap} {wording.had(early)}"
+                return phrases.after(self._history, self._v.tasks[b], self._v.tasks[a])
         facts = [
             f"{self._say(a)} had been answered before {self._say(b)} was called"
             for a, b in pairs

@@ -1,75 +1,101 @@
-"""Sets: which operations contradict one another, and how."""
+"""Sets in words: elements that are missing, doubled, or were never added."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.exact.sets import DOUBLED, LATE, LOST, PARTED, PHANTOM, Violation
+from weaklink.checker.exact.sets import DOUBLED, LATE, LOST, PARTED, Violation
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time_edges
-from weaklink.checker.explain.words.operations import failed, lookalike, say
-from weaklink.checker.model import freeze, tag
+from weaklink.checker.explain.words import phrases
+from weaklink.checker.explain.words.phrases import Case, say
+from weaklink.checker.model import READS, freeze, tag
 from weaklink.checker.models.queue import elements
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL
 
 
+def headline(case: Case) -> str | None:
+    """What happened to a set, a list or a text that only grows, where that is simple."""
+    tasks, story, wrong = case.tasks, case.story, case.wrong
+    if any(task.f not in (*READS, "add", "append", "contains") for task in tasks):
+        return None  # it may shrink
+    who = case.node() or "a read"
+    adds = [task for task in tasks if task.f in ("add", "append") and task.call < wrong.ret]
+    done = [task.value for task in adds if task.ret < wrong.call]
+    if wrong.f == "contains":
+        value, was = wording.value(wrong.value), {tag(task.value) for task in adds}
+        if wrong.result is True and tag(wrong.value) not in was:
+            return f"{who} found {value}, which nobody had added"
+        return None if wrong.result else f"{who} did not find {value}, which had been added"
+    if wrong.f not in READS:
+        return None
+    result = wrong.result or ()
+    if isinstance(result, str):
+        return _without(who, [v for v in done if isinstance(v, str) and v not in result], done)
+    if not isinstance(result, (tuple, frozenset)):
+        return None
+    seen, added = [*map(tag, result)], [tag(task.value) for task in adds]
+    there, known = set(seen), set(added)
+    if strange := [value for value in result if tag(value) not in known]:
+        how = "nobody had added" if story.failed is None else "had failed to be added"
+        return f"{who} returned {wording.value(strange[0])}, which {how}"
+    if len(there) < len(seen) and len(known) == len(added):
+        return f"{who} returned an element twice that was added once"
+    if missing := [value for value in done if tag(value) not in there]:
+        return _without(who, missing, done)
+    reads = (t.result for t in story.core if t.f in READS and t.ret < wrong.call)
+    for earlier in (read for read in reads if isinstance(read, (tuple, frozenset))):
+        if gone := [value for value in earlier if tag(value) not in there]:
+            return f"{who} did not return {wording.value(gone[0])}, which an earlier read had seen"
+    return "two reads contradict each other" if story.kind.endswith("that part") else None
+
+
+def _without(who: str, missing: Sequence[Any], done: Sequence[Any]) -> str | None:
+    if len(missing) == 1:
+        return f"{who} did not return {wording.value(missing[0])}, which had been acknowledged"
+    count = f"{len(missing):,} of {len(done):,} acknowledged elements"
+    return f"{who} did not return {count}" if missing else None
+
+
 def tell(history: History, violation: Violation, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
-    if not violation.whole and violation.kind == LOST:
+    first, other, failed = violation.tasks[0], violation.tasks[-1], None
+    if violation.kind == LOST:
         sentence = _tell_lost(history, violation, last)
     elif violation.kind == LATE:
-        sentence = _tell_late(history, violation, last)
-    else:
-        sentence = _tell_answer(history, violation)
-    story = explanation_of((*violation.tasks, last), (), sentence, violation.kind)
-    first, *others = violation.tasks
-    has_source = violation.kind == PHANTOM and first.f == "read" and not others
-    source = _failed(history, first)[0] if has_source else None
-    return replace(story, edges=tuple(_edges(violation, story.core)), failed=source)
-
-
-def _failed(history: History, seen: Task) -> tuple[int | None, str]:
-    """Of a read with one element that nobody can have added: as `failed` has it."""
-    strange = _unadded(history, seen.at, seen.result)
-    return failed(history, seen.at, strange[0]) if len(strange) == 1 else (None, "")
-
-
-def _tell_answer(history: History, violation: Violation) -> str:
-    """A read or an answer that is wrong in itself, or beside one other."""
-    if not violation.whole:  # an element that was there before it was added
-        there = min((t for t in violation.tasks if t.result is True), key=lambda t: t.ret)
-        adds = [t for t in violation.tasks if t.f == "add"]
-        return _tell_phantom(history, there, adds[0] if adds else None)
-    first = violation.tasks[0]
-    phrase = say(history, first)
-    if violation.kind == DOUBLED:
+        sentence = _tell_late(history, first, other, last)
+    elif violation.kind == PARTED:
+        sentence = phrases.both(history, first, other, "neither has all that is in the other")
+    elif violation.kind == DOUBLED:
         seen = elements(first.result)
         twice = next(e for i, e in enumerate(seen) if e in seen[:i])
-        return f"{phrase.whole}, with {wording.value(twice)} twice"
-    if violation.kind == PARTED:
-        other = say(history, violation.tasks[1])
-        return f"{phrase.whole}, and {other.whole}: neither has all that is in the other"
-    return _tell_phantom(history, first, violation.tasks[1] if len(violation.tasks) > 1 else None)
+        sentence = f"{say(history, first).whole}, with {wording.value(twice)} twice"
+    else:
+        sentence, failed = _tell_phantom(history, violation)
+    story = explanation_of((*violation.tasks, last), (), sentence, violation.kind)
+    return replace(story, edges=tuple(_edges(violation, story.core)), failed=failed)
 
 
-def _tell_phantom(history: History, seen: Task, add: Task | None) -> str:
-    phrase = say(history, seen)
-    if add is None and seen.f == "read":
-        strange = _unadded(history, seen.at, seen.result)
-        named = wording.few([wording.value(element) for element in strange])
-        how = _failed(history, seen)[1] or "which nobody had added"
-        like = lookalike(history, seen.at, strange[0])
-        return f"{phrase.whole}, with {named}, {how}{like}"
-    if add is None:
-        return f"{phrase.whole}, which nobody had added{lookalike(history, seen.at, seen.value)}"
-    late = say(history, add)
-    return f"{phrase.whole}, before {late} was called"
+def _tell_phantom(history: History, violation: Violation) -> tuple[str, int | None]:
+    """Say that an element was there before it was added; and the add (by `at`) that failed."""
+    seers = (task for task in violation.tasks if task.f == "read" or task.result is True)
+    seer = min((task for task in seers if task.f != "add"), key=lambda task: task.ret)
+    whole = say(history, seer).whole
+    if add := next((task for task in violation.tasks if task.f == "add"), None):
+        return phrases.too_soon(history, seer, add), None
+    if seer.f != "read":
+        return f"{whole}, {phrases.nobody(history, seer.at, seer.value, 'added')}", None
+    strange = _unadded(history, seer.at, seer.result)
+    failed, why = phrases.failed(history, seer.at, strange[0]) if len(strange) == 1 else (None, "")
+    named = wording.few([wording.value(element) for element in strange])
+    like = phrases.lookalike(history, seer.at, strange[0])
+    return f"{whole}, with {named}, {why or 'which nobody had added'}{like}", failed
 
 
 def _unadded(history: History, at: int, among: Iterable[Any]) -> list[Any]:
@@ -84,17 +110,13 @@ def _unadded(history: History, at: int, among: Iterable[Any]) -> list[Any]:
     return [value for value in among if tag(value) not in added]
 
 
-def _tell_late(history: History, violation: Violation, last: Task) -> str:
+def _tell_late(history: History, high: Task, low: Task, last: Task) -> str:
     """Say that an operation has to come before one that had returned before it was called."""
-    high, low = violation.tasks[0], violation.tasks[-1]
-    early, late = say(history, high), say(history, low)
-    had = "had been acknowledged" if high.f == "add" else f"had {early.came}"
     if low.at == last.at:
-        gap = wording.gap(late.returned, early.returned)
-        return f"{late.whole}, {gap} {early} {had}"
+        return phrases.after(history, low, high)
     return (
-        f"{say(history, last).whole} cannot be placed: {early} {had} before {late} was called, "
-        "which has to come first"
+        f"{say(history, last).whole} cannot be placed: {phrases.had(say(history, high))} before "
+        f"{say(history, low)} was called, which has to come first"
     )
 
 

@@ -1,4 +1,4 @@
-"""Versioned registers: which answers contradict one another, and how."""
+"""Versioned registers in words: old versions, versions that were made twice or never."""
 
 from __future__ import annotations
 
@@ -7,34 +7,46 @@ from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.versioned import MISTOLD, PARTED, REFUSED, Violation
 from weaklink.checker.explain.core import Explanation, explanation_of
-from weaklink.checker.explain.words import lists
-from weaklink.checker.explain.words.operations import say
+from weaklink.checker.explain.words import counters_and_lists, phrases
+from weaklink.checker.explain.words.phrases import Case, say
+from weaklink.checker.model import READS
 from weaklink.checker.models.register import version_in
 from weaklink.harness.history import History
+
+
+def headline(case: Case) -> str | None:
+    """What happened to a versioned register, where that is simple."""
+    if case.story.kind == append_only.LATE and case.wrong.f in READS:
+        return f"stale read: {case.node() or 'a read'} returned an old version"
+    return {
+        append_only.DOUBLED: "two writes were given the same version",
+        PARTED: "one version had two different values",
+        REFUSED: "a compare-and-set was refused, though the version matched",
+    }.get(case.story.kind)
 
 
 def tell(history: History, violation: Violation | append_only.Violation, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     if isinstance(violation, append_only.Violation):
-        return lists.tell(history, violation, last)
+        return counters_and_lists.tell(history, violation, last)
     sentence = _words(history, violation, last)
     return explanation_of((*violation.tasks, last), (), sentence, violation.kind)
 
 
 def _words(history: History, violation: Violation, last: Task) -> str:
-    phrases = [say(history, task).whole for task in violation.tasks]
+    said = [say(history, task).whole for task in violation.tasks]
     version = f"version {violation.version}"
     if violation.kind == MISTOLD:
         answer = wording.value(violation.tasks[0].result)
-        return f"{phrases[0]} with {answer}, though it can only have made {version}"
+        return f"{said[0]} with {answer}, though it can only have made {version}"
     if violation.kind == append_only.DOUBLED:
-        return f"{phrases[0]}, and {phrases[1]}: both made {version}"
+        return phrases.both(history, violation.tasks[0], violation.tasks[1], f"both made {version}")
     if violation.kind == PARTED:
-        if len(phrases) == 1:
-            return f"{phrases[0]}, which is not what was there at first"
-        return f"{phrases[1]}, though {phrases[0]}: {version} has two values"
+        if len(said) == 1:
+            return f"{said[0]}, which is not what was there at first"
+        return f"{said[1]}, though {said[0]}: {version} has two values"
     if violation.kind == REFUSED:
-        return f"{phrases[0]}, though the version cannot have been another one all that time"
+        return f"{said[0]}, though the version cannot have been another one all that time"
     task = violation.tasks[0] if violation.tasks[0].must else last
     by, missing = "", violation.version
     if task.f != "read" and version_in(task.result) is not None:

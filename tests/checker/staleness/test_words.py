@@ -81,7 +81,7 @@ def test_a_node_that_goes_back_is_told() -> None:
     assert judged(*appended, *reads[:2], monotone=True).verdict == VALID
     result = judged(*appended, *reads, monotone=True)
     assert result.cause == (
-        "read by process 2 through n1 returned [1] at 42 ms, 11 ms after read by process 1 "
+        "read by process 2 through n1 returned [1] at 42 ms, 11 ms after a read by process 1 "
         "through n1 had returned [1, 2]: the node went back to an older version"
     )
     assert judged(*appended, *reads).verdict == VALID

@@ -13,10 +13,13 @@ the same, or to the end. So it is still an order without the operation.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.checker.encode.tasks import Task
+from weaklink.checker.explain.core import Core
 from weaklink.checker.model import BLIND, Model, tag
 from weaklink.checker.models.kv import KvAppend
 
@@ -59,15 +62,16 @@ def live(model: Model, tasks: Iterable[Task]) -> Any:
     return LiveTexts(tasks) if type(model) is KvAppend else model
 
 
-def without_dark(tasks: list[Task], start: Any, optional: Collection[int]) -> list[Task]:
-    """The tasks of a store of strings without those of `optional` (by `at`) that lead only into the
-    dark."""
-    model = LiveTexts(tasks)
-    if any(_is_told_by(model, task) for task in tasks):
-        return tasks
-    ways = _ways(model, tasks, start)
-    left = [task for task in tasks if task.at not in optional or task.at in ways]
-    return tasks if len(left) == len(tasks) else without_dark(left, start, optional)
+def without_dark(model: Model, core: Core) -> Core:
+    """A core of a store of strings without the optional tasks that lead only into the dark. Any
+    other core stays as it is."""
+    texts = live(model, core.tasks)
+    if texts is model or any(_is_told_by(texts, task) for task in core.tasks):
+        return core
+    dark = core.optional - _ways(texts, core)
+    left = [task for task in core.tasks if task.at not in dark]
+    fewer = replace(core, tasks=left, optional=core.optional - dark)
+    return without_dark(model, fewer) if dark else core
 
 
 def _is_told_by(model: LiveTexts, task: Task) -> bool:
@@ -77,13 +81,13 @@ def _is_told_by(model: LiveTexts, task: Task) -> bool:
     return not is_free and model.step(DARK, *head) is not None
 
 
-def _ways(model: LiveTexts, tasks: Sequence[Task], start: Any) -> set[int]:
+def _ways(model: LiveTexts, core: Core) -> set[int]:
     """The tasks (by `at`) that lead to a live text from one that may be there."""
     ats: set[int] = set()
-    reached, todo = {tag(start)}, [start]
+    reached, todo = set(map(tag, core.starts)), list(core.starts)
     while todo:
         state = todo.pop()
-        for task in tasks:
+        for task in core.tasks:
             after = model.step(state, task.f, task.value, task.result)
             if after is None or after is DARK:
                 continue
