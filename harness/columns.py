@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
-from msgspec import UNSET, Struct
+from msgspec import Struct
 
+from weaklink.harness.coded import ABSENT, CodedLines, Lines
 from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, TYPES, Op
 
 INVOKED = TYPES.index(INVOKE)
@@ -37,8 +38,7 @@ class HistoryColumns(Struct, frozen=True):
     `time`; of a client's line its `process` (-1 for others), `type` (int8, its place in TYPES) and
     `f` (int32, its place in `fs`); its value: `a` a whole number or NULL, and `b` ABSENT, or a pair
     of such; `error` (int32, its place in `errors`, of which the first stands for none), `key` or
-    ABSENT, and what was observed, `seen_a` and `seen_b`, as a value is; ABSENT for nothing. What is
-    neither a whole number nor null is one of `objects`, frozen, and stands as harness.columns says.
+    ABSENT, and what was observed, `seen_a` and `seen_b`, as a value is; ABSENT for nothing.
     `others` are the lines of the nemesis and of watches; `partner` has for each line the place of
     the one that it is paired with, or -1. Lines read as columns are in the order of their times.
     Where `parts` has transactions, their lines have no other value.
@@ -58,7 +58,6 @@ class HistoryColumns(Struct, frozen=True):
     errors: tuple[str | None, ...]
     others: Mapping[int, Op]
     partner: Any
-    objects: tuple[Any, ...] = ()
     parts: PartColumns | None = None
 
     def __len__(self) -> int:
@@ -67,6 +66,19 @@ class HistoryColumns(Struct, frozen=True):
     def invoked(self) -> Any:
         """The places of the clients' invocations."""
         return np.flatnonzero((self.type == INVOKED) & (self.process >= 0))
+
+    def coded(self) -> CodedLines:
+        """The columns that a check of linearizability takes. They must have no `parts`."""
+        types = np.where(self.process < 0, np.int8(_INFO), self.type)
+        values = self.a, self.b, self.seen_a, self.seen_b
+        lines = Lines(types, self.f, self.error, self.process, self.key, *values, self.partner)
+        return CodedLines(lines, self.fs, self.errors)
+
+    def tied(self) -> dict[int, int]:
+        """The time of each line that shares it with another."""
+        is_same = self.time[1:] == self.time[:-1]
+        lines = np.flatnonzero(np.append(is_same, False) | np.append(False, is_same))
+        return dict(zip(lines.tolist(), self.time[lines].tolist(), strict=True))
 
     def has_ok(self) -> bool:
         """Whether any operation of a client was answered ok."""
@@ -144,40 +156,3 @@ def _pair_faults(partner: Any, others: Mapping[int, Op]) -> None:
             open_[op.f] = i
         else:
             partner[i], partner[j] = j, i
-
-
-# Values as whole numbers, as they stand in the columns of a HistoryColumns.
-
-NULL = -(1 << 62)  # stands for null
-ABSENT = NULL - 1  # and this for nothing: a key that is not there, the second of what is no pair
-MOST = 1 << 60  # whole numbers from here on, or as far below 0, stand as other objects do
-
-
-def coded(place: int) -> int:
-    """The number that stands for an object, from its place among a sheet's `objects`."""
-    return ABSENT - 1 - place
-
-
-def decoded(a: int, b: int, objects: Sequence[Any]) -> Any:
-    """The value that stands in two columns, frozen."""
-    first = _scalar(a, objects)
-    return first if b == ABSENT else (first, _scalar(b, objects))
-
-
-def _scalar(code: int, objects: Sequence[Any]) -> Any:
-    if code > NULL:
-        return code
-    return None if code == NULL else objects[ABSENT - 1 - code]
-
-
-def plain(value: Any) -> int | None:
-    """What stands for null, a whole number, or nothing at all; None for any other value.
-
-    >>> plain(7), plain(None) == NULL, plain(UNSET) == ABSENT, plain("x")
-    (7, True, True, None)
-    """
-    if value is None:
-        return NULL
-    if type(value) is int and -MOST < value < MOST:
-        return value
-    return ABSENT if value is UNSET else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from difflib import get_close_matches
@@ -24,8 +25,8 @@ from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, TYPES, UNREADAB
 if TYPE_CHECKING:
     import numpy as np
 
+    from weaklink.harness.coded import CodedLines
     from weaklink.harness.columns import HistoryColumns
-    from weaklink.harness.lazy_ops import InternedOps
 
 LONG = 1 << 17  # bytes of a file that are read as columns, which is sooner done
 _ENCODER = msgspec.json.Encoder()
@@ -94,11 +95,13 @@ class History:
     while its last operation is open. `partner` has for each op the place of the one that it is
     paired with, or -1; `invoked` the places of the clients' invocations; `times` the times of all
     ops, which are in order where `in_order` says so. `sheet` are the lines as columns, where they
-    were read so. `taken` says what was taken to be so where a foreign file leaves something out;
+    were read so, and `coded` are the lines as whole numbers, where the reader made these.
+    `taken` says what was taken to be so where a foreign file leaves something out;
     `details` has, by the place of the op, fields that only some workloads know (readers.foreign).
     """
 
     sheet: HistoryColumns | None = None
+    coded: CodedLines | None = None
     taken: tuple[str, ...] = ()
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
 
@@ -133,19 +136,7 @@ class History:
         history = cls.__new__(cls)
         history.ops, history.sheet, history.dumps = ops, sheet, dumps or {}
         history.timed, history.lines, history.in_order = timed, None, True
-        return history
-
-    @classmethod
-    def of_log(cls, ops: InternedOps, source: str, lines: Sequence[int]) -> History:
-        """The history of a log without times. Raises HistoryError."""
-        paired = ops.paired()
-        if paired is None:
-            return cls(ops, source=source, lines=lines, timed=False)  # which says what is wrong
-        history = cls.__new__(cls)
-        history.ops, history.lines, history.dumps = ops, lines, {}
-        history.timed, history.in_order = False, True
-        history.partner, history.invoked = paired
-        history.times = list(range(len(ops)))
+        history.coded = sheet.coded() if sheet.parts is None else None
         return history
 
     def line(self, at: int) -> int:
@@ -171,6 +162,14 @@ class History:
         """See the class; made here only of columns."""
         assert self.sheet is not None
         return self.sheet.time.tolist()  # type: ignore[no-any-return]
+
+    def tied(self) -> dict[int, int]:
+        """The time of each op that shares it with another, by its place."""
+        if self.sheet is not None:
+            return self.sheet.tied()
+        count = Counter(self.times)
+        times = self.times if len(count) < len(self.times) else ()
+        return {place: time for place, time in enumerate(times) if count[time] > 1}
 
     def __len__(self) -> int:
         return len(self.ops)

@@ -16,6 +16,7 @@ from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import Task, Tasks, columns
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
+from weaklink.checker.exact.prefixes import UNDECIDED
 from weaklink.checker.model import Model
 from weaklink.checker.models.queue import Stack
 from weaklink.checker.search.all_stacks import all_stacks
@@ -57,12 +58,12 @@ def decide(
     fit = registry.find(model, tasks)
     if fit is not None:
         end = yield from fit.judge.first_violation(model, tasks)
-        if end != unique_values.UNDECIDED:
+        if end != UNDECIDED:
             return verdict_of(tasks, end, fit.name)
     values = prepare(model, tasks)
     if values is not None:
         end = yield from unique_values.first_violation(values)
-        if end != unique_values.UNDECIDED:
+        if end != UNDECIDED:
             return verdict_of(tasks, end, "unique values")
     search = _of_puts if type(model) in PUTS else _of_states
     return (yield from search(model, tasks, meter, progress))

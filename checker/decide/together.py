@@ -11,9 +11,9 @@ import numpy as np
 
 from weaklink.checker.compiled import machine_code, pays
 from weaklink.checker.decide.decide import COMPILED, KeyVerdict
-from weaklink.checker.encode.kinds import OF_NOBODY, Keys
+from weaklink.checker.encode.kinds import WIDTH
+from weaklink.checker.encode.sort import Keys
 from weaklink.checker.encode.tasks import Tasks
-from weaklink.checker.kernels.sort import CLASSES, EVENTS, SIZE
 from weaklink.checker.model import Model
 from weaklink.checker.models.kv import KvAppend
 from weaklink.checker.search.dive import BITS, DEAD, DONE, FAR, PATIENCE, SLICE, beginning, dive
@@ -32,11 +32,11 @@ def decide_together(
     model: Model, keys: Sequence[Tasks], report: Callable[[int, KeyVerdict], None], budget: Budget
 ) -> None:
     """Decide the keys that a short dive decides, and report them by their places."""
-    if type(model) is not KvAppend or not isinstance(keys, Keys) or keys.classes.whose != OF_NOBODY:
+    if type(model) is not KvAppend or not isinstance(keys, Keys):
         return
     if not pays(_dive_keys, A_KEY * len(keys)) or (chars := keys.classes.objects.texts) is None:
         return
-    columns, texts = keys.columns, (keys.classes.places(*NAMES), chars, bounds_of(chars))
+    columns, texts = keys.arrays(), (keys.classes.places(*NAMES), chars, bounds_of(chars))
     start = 0
     while start < len(keys) and not budget.expired():
         end = min(len(keys), bisect_left(keys.starts, keys.starts[start] + TASKS))
@@ -51,14 +51,14 @@ def _dive_keys(tasks: Any, start: int, end: int, names: Any, chars: Any, bounds:
     """Dive for a slice over each key from `start` to `end` of a Sorted. Returns a row for each:
     VALID or UNDECIDED first, or the `end` and `at` of a KeyVerdict."""
     found = np.zeros((end - start, 2), np.int64)
+    rows = tasks.rows.reshape((-1, WIDTH))
     for k in range(start, end):
         found[k - start, 0] = UNDECIDED
-        classes = tasks.classes[:, tasks.bounds[CLASSES, k] : tasks.bounds[CLASSES, k + 1]]
+        classes = rows[tasks.firsts[k] : tasks.firsts[k + 1]].T
         states = text_states(classes, names, chars, bounds, MOST_ENTRIES)
         if len(states.next) == 0:
             continue
-        a, b = tasks.bounds[SIZE, k], tasks.bounds[SIZE, k + 1]
-        events = tasks.bounds[EVENTS, k + 1] - tasks.bounds[EVENTS, k]
+        a, b, events = tasks.starts[k], tasks.starts[k + 1], tasks.events[k]
         key, kept = lay_out(tasks.call[a:b], tasks.ret[a:b], tasks.class_of[a:b], events, states)
         if key.bits > BITS:
             continue

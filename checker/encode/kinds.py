@@ -1,25 +1,29 @@
-"""Kinds of operations as columns of whole numbers, as a HistoryColumns has them."""
+"""Classes of operations as rows of codes (harness/coded.py), which kernels can read."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, overload
 
-import numpy as np
+from weaklink.checker.encode.arrays import Ints, as_array, as_list
+from weaklink.checker.model import UNKNOWN, Head, freeze, tag
+from weaklink.harness.coded import ABSENT, MOST, NULL, Codes, coded, decoded
 
-from weaklink.checker.encode.tasks import Tasks
-from weaklink.checker.model import UNKNOWN, Head, tag
-from weaklink.harness.columns import ABSENT, MOST, NULL, coded, decoded, plain
+# A class's row: its f, two codes each of its argument and its result (ABSENT if nobody saw one),
+# its process (ABSENT unless the model asks for it), and its key.
+F, A, B, C, D, PROCESS, KEY = range(7)
+WIDTH = 7
 
-# Rows: f, the argument and the result as a HistoryColumns has them, whose it is, the number of its
-# key, and its own among the classes of that key
-F, A, B, C, D, WHO, OF, OWN = range(8)
-OF_NOBODY, OF_PROCESS, OF_KEY = 0, 1, 2  # what operations are told apart by, too
+
+def identify(value: Any) -> tuple[Hashable, Any]:
+    """An object's identity, and the form in which a model gets it."""
+    frozen = freeze(value)
+    return tag(frozen), frozen
 
 
 class Objects(tuple[Any, ...]):
-    """The values of a sheet that no whole number stands for."""
+    """The values of a history that are neither whole numbers nor null."""
 
     @cached_property
     def places(self) -> dict[Hashable, int]:
@@ -30,6 +34,8 @@ class Objects(tuple[Any, ...]):
     def texts(self) -> Any:
         """The texts as UTF-8, uint8, each followed by a mark that occurs in no text, and the mark
         once more at the end. None where some value is no text, or no mark is left."""
+        import numpy as np
+
         for mark in map(chr, range(32)):
             try:
                 whole = mark.join([*self, "", ""])
@@ -41,134 +47,72 @@ class Objects(tuple[Any, ...]):
 
 
 class Coded(Sequence[Head]):
-    """Heads (f, argument, result) that are only made where somebody looks at one.
+    """Heads (f, argument, result) that are only made where somebody looks at them. `rows` has the
+    row of each, one after the other, in which an f is a place in `names`."""
 
-    `columns`, (8, n), int64, have the rows named above, with an f's place in `names`; `objects` are
-    those of the sheet; and `whose` says what is part of the argument, too (and of the result, where
-    it is the key).
-    """
+    def __init__(self, names: Sequence[str], rows: Ints, objects: Objects) -> None:
+        self.names, self.rows, self.objects = names, rows, objects
+        self._heads: list[Head] | None = None
 
-    def __init__(
-        self, names: Sequence[str], columns: Any, objects: Objects, whose: int = OF_NOBODY
-    ) -> None:
-        self.names, self.columns, self.objects, self.whose = names, columns, objects, whose
+    @property
+    def columns(self) -> Any:
+        """The rows as an int64 array of shape (WIDTH, n)."""
+        return as_array(self.rows, "int64").reshape(-1, WIDTH).T
 
-    def __len__(self) -> int:
-        return int(self.columns.shape[1])
-
-    @overload
-    def __getitem__(self, place: int) -> Head: ...
-    @overload
-    def __getitem__(self, place: slice) -> Coded: ...
-    def __getitem__(self, place: int | slice) -> Head | Coded:
-        if isinstance(place, slice):
-            return Coded(self.names, self.columns[:, place], self.objects, self.whose)
-        return self._head(*self.columns[:OF, place].tolist())
-
-    def __iter__(self) -> Iterator[Head]:
-        return map(self._head, *self.columns[:OF].tolist())
-
-    def __eq__(self, other: object) -> bool:
-        return list(self) == (list(other) if isinstance(other, Coded) else other)
-
-    __hash__ = None  # type: ignore[assignment]
+    def column(self, which: int) -> list[int]:
+        """One member of each row."""
+        return as_list(self.rows[which::WIDTH])
 
     def fs(self) -> set[str]:
         """The names of all that was done."""
-        return {self.names[f] for f in set(self.columns[F].tolist())}
+        return {self.names[f] for f in set(self.column(F))}
 
     def places(self, *names: str) -> tuple[int, ...]:
         """The places of names; -2 where no operation has one."""
         return tuple([self.names.index(f) if f in self.names else -2 for f in names])
 
-    def code(self, value: Any) -> int | None:
-        """How a value stands in these columns; None where that may be in several ways."""
+    def code(self, value: Any) -> int:
+        """The code of a value that is not taken apart. If no row has it, a code that none has."""
         if value is None:
             return NULL
         if type(value) is int and abs(value) < MOST:
             return value
-        if type(value) is tuple and len(value) == 2:
-            return None
         return coded(self.objects.places.get(tag(value), len(self.objects)))
 
-    def replaced(self, ask: str, tell: Callable[[str, Any, Any], Head | None]) -> list[Head | None]:
-        """All heads. Those whose names begin with `ask` are replaced by what `tell` makes of them,
-        None where that is nothing."""
-        heads: list[Head | None] = []
-        for *row, who in zip(*self.columns[:OF].tolist(), strict=True):
-            f, value, result = self._plainly(*row)
-            head = tell(f[len(ask) :], value, result) if f.startswith(ask) else (f, value, result)
-            heads.append(head and self._with(who, head))
-        return heads
+    def __len__(self) -> int:
+        return len(self.rows) // WIDTH
 
-    def _head(self, f: int, a: int, b: int, c: int, d: int, who: int) -> Head:
-        return self._with(who, self._plainly(f, a, b, c, d))
+    @overload
+    def __getitem__(self, place: int) -> Head: ...
+    @overload
+    def __getitem__(self, place: slice) -> list[Head]: ...
+    def __getitem__(self, place: int | slice) -> Head | list[Head]:
+        if self._heads is not None or isinstance(place, slice):
+            return self._all()[place]
+        at = WIDTH * range(len(self))[place]
+        return self._head(*as_list(self.rows[at : at + PROCESS]))
 
-    def _plainly(self, f: int, a: int, b: int, c: int, d: int) -> Head:
-        objects = self.objects
-        result = UNKNOWN if c == ABSENT else decoded(c, d, objects)
-        return self.names[f], decoded(a, b, objects), result
+    def __iter__(self) -> Iterator[Head]:
+        return iter(self._all())
 
-    def _with(self, who: int, head: Head) -> Head:
-        if self.whose == OF_NOBODY:
-            return head
-        f, value, result = head
-        whose = None if who == ABSENT else decoded(who, ABSENT, self.objects)
-        if self.whose == OF_KEY and result is not UNKNOWN:
-            result = whose, result
-        return f, (whose, value), result
+    def _all(self) -> list[Head]:
+        if self._heads is None:
+            self._heads = list(map(self._head, *map(self.column, (F, A, B, C, D))))
+        return self._heads
+
+    def _head(self, f: int, a: int, b: int, c: int, d: int) -> Head:
+        result = UNKNOWN if c == ABSENT else decoded(c, d, self.objects)
+        return self.names[f], decoded(a, b, self.objects), result
 
 
 def coded_of(heads: Sequence[Head]) -> Coded:
-    """Heads as columns, of whose values none is a list but where two are asked for."""
-    names = {f: i for i, f in enumerate(dict.fromkeys(f for f, _, _ in heads))}
-    objects: dict[Any, int] = {}
-
-    def code(value: Any) -> int:
-        number = ABSENT if value is UNKNOWN else plain(value)
-        return coded(objects.setdefault(tag(value), len(objects))) if number is None else number
-
-    rows = []
+    """The heads of a register or a store as rows. No value is taken apart but the argument of a
+    compare-and-set, so a value has the same code wherever it stands."""
+    names: dict[str, int] = {}
+    codes = Codes(lambda value: (tag(value), value))
+    rows: list[int] = []
     for f, value, result in heads:
-        a, b = value if f in ("cas", "refused") else (value, UNKNOWN)
-        rows.append((names[f], code(a), code(b), code(result), ABSENT, 0, 0, 0))
-    columns = np.array(rows, np.int64).reshape(-1, 8).T
-    return Coded(tuple(names), np.ascontiguousarray(columns), Objects(objects))
-
-
-# The tasks of many keys in the same columns, one key after the other.
-
-
-class Keys(Sequence[Tasks]):
-    """The tasks of each key, made where somebody asks for them; `columns` are a Sorted of
-    checker/kernels/sort.py, `classes` its classes, and `bounds` its bounds as lists."""
-
-    def __init__(self, columns: Any, classes: Coded) -> None:
-        self.columns, self.classes = columns, classes
-        self.names, self.events, self.firsts, self.starts = columns.bounds.tolist()
-        self._known: dict[int, Tasks] = {}
-
-    def _tasks(self, key: int) -> Tasks:
-        part = slice(self.starts[key], self.starts[key + 1])
-        columns = self.columns
-        classes = self.classes[self.firsts[key] : self.firsts[key + 1]]
-        events = self.events[key + 1] - self.events[key]
-        return Tasks(
-            columns.call[part], columns.ret[part], columns.class_of[part], columns.at[part],
-            classes, events=events,
-        )  # fmt: skip
-
-    def __len__(self) -> int:
-        return len(self.starts) - 1
-
-    @overload
-    def __getitem__(self, place: int) -> Tasks: ...
-    @overload
-    def __getitem__(self, place: slice) -> list[Tasks]: ...
-    def __getitem__(self, place: int | slice) -> Tasks | list[Tasks]:
-        if isinstance(place, slice):
-            return [self[i] for i in range(len(self))[place]]
-        i = range(len(self))[place]
-        if i not in self._known:
-            self._known[i] = self._tasks(i)
-        return self._known[i]
+        a, b = codes.two(value) if f in ("cas", "refused") else (codes.one(value), ABSENT)
+        c = ABSENT if result is UNKNOWN or f == "cas" else codes.one(result)
+        rows += names.setdefault(f, len(names)), a, b, c, ABSENT, ABSENT, ABSENT
+    return Coded(tuple(names), rows, Objects(codes.objects))

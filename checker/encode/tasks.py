@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from itertools import compress
 from typing import Any, overload
 
 from msgspec import Struct
 
+from weaklink.checker.encode.arrays import Ints, as_array, as_list
+from weaklink.checker.encode.kinds import Coded
 from weaklink.checker.model import Head, tag
-from weaklink.harness.op import INFO, Op
 
 FOREVER = 1 << 62  # the return of what may yet take effect
-LOST = Op(-1, 0, -1, INFO, "")  # stands for the completion of what never came back
 
 # what a task is to a register (see Numbers in checker/encode/values.py)
 READ, WRITE, CAS, NEVER, REFUSED, NOTHING = range(6)
@@ -53,114 +56,92 @@ def known_at(task: Task, end: int) -> Task:
     return task if task.ret <= end else forget(task)
 
 
-_FULL = {"call": "int64", "ret": "int64", "class_of": "int32", "at": "int64"}
-
-
 class Tasks(Sequence[Task]):
-    """The tasks of one key, by call, in columns; a Task is only made when one is asked for.
+    """The tasks of one key, by call, in columns. A Task is only made when one is asked for.
 
-    Columns are `call` and `ret` (ranks; FOREVER where the outcome is unknown), `class_of`, the
-    class of each task, and `at`, all of shape (n,), int64 but for `class_of`, int32. `classes` are
-    the distinct (f, argument, result). Each column is given as a list or an array, and had as
-    either: the properties are arrays, `lists` are lists; few tasks never need NumPy. `events` is
-    one more than the greatest rank, or 0 where that is not known.
+    `columns` are `call` and `ret` (ranks; FOREVER where the outcome is unknown), `class_of` and
+    `at`, as they were given. The properties of these names are NumPy arrays, int64 but for
+    `class_of`, which is int32. `classes` are the distinct (f, argument, result). No rank reaches
+    `events`, and no two events have the same rank; it is 0 where that is not known.
     """
-
-    __slots__ = ("_arrays", "_lists", "_size", "_tasks", "classes", "events", "numbers")
 
     def __init__(
         self,
-        call: Any,
-        ret: Any,
-        class_of: Any,
-        at: Any,
+        call: Ints,
+        ret: Ints,
+        class_of: Ints,
+        at: Ints,
         classes: Sequence[Head],
         *,
         events: int = 0,
     ) -> None:
-        columns = {"call": call, "ret": ret, "class_of": class_of, "at": at}
-        self._size = len(call)
-        self._lists: dict[str, list[int]] = {}
-        self._arrays: dict[str, Any] = {}
-        store = self._lists if isinstance(call, list) else self._arrays
-        store.update(columns)
-        self._tasks: list[Task] | None = None
+        self.columns = call, ret, class_of, at
         self.classes = classes
         self.events = events
         self.numbers: Any = None  # see checker/encode/values.py
+        self._tasks: list[Task] | None = None
 
-    @property
+    @cached_property
     def call(self) -> Any:
         """The rank of each call."""
-        return self._array("call")
+        return as_array(self.columns[0], "int64")
 
-    @property
+    @cached_property
     def ret(self) -> Any:
         """The rank of each return, FOREVER where the outcome is unknown."""
-        return self._array("ret")
+        return as_array(self.columns[1], "int64")
 
-    @property
+    @cached_property
     def class_of(self) -> Any:
         """The class of each task: its place in `classes`."""
-        return self._array("class_of")
+        return as_array(self.columns[2], "int32")
 
-    @property
+    @cached_property
     def at(self) -> Any:
         """The place of each invocation in the history's ops."""
-        return self._array("at")
+        return as_array(self.columns[3], "int64")
 
     def lists(self) -> tuple[list[int], list[int], list[int], list[int]]:
         """call, ret, class_of and at as lists."""
-        call, ret, class_of, at = map(self._list, _FULL)
+        call, ret, class_of, at = map(as_list, self.columns)
         return call, ret, class_of, at
-
-    def is_listed(self) -> bool:
-        """Whether the columns are lists so far, as those of few tasks are."""
-        return bool(self._lists)
 
     def fs(self) -> set[str]:
         """The names of all that was done."""
-        ask = getattr(self.classes, "fs", None)  # of classes that are columns, too
-        return ask() if ask else {f for f, _, _ in self.classes}
+        classes = self.classes
+        return classes.fs() if isinstance(classes, Coded) else {f for f, _, _ in classes}
 
     def until(self, end: int) -> Tasks:
         """The prefix up to and with the event of rank `end`, with the classes that it has."""
-        if self.is_listed():
-            rows = [row for row in zip(*self.lists(), strict=True) if row[0] <= end]
-            number: dict[int, int] = {}
-            class_of = [number.setdefault(c, len(number)) for _, _, c, _ in rows]
-            rets = [ret if ret <= end else FOREVER for _, ret, _, _ in rows]
-            classes = [self.classes[c] for c in number]
-            return Tasks(
-                [row[0] for row in rows], rets, class_of, [row[3] for row in rows], classes
-            )
-        import numpy as np
-
-        n = int(np.searchsorted(self.call, end, "right"))
-        late = np.where(self.ret[:n] <= end, self.ret[:n], FOREVER)
-        used, places = np.unique(self.class_of[:n], return_inverse=True)
-        classes = [self.classes[c] for c in used.tolist()]
-        return Tasks(self.call[:n], late, places.astype(np.int32), self.at[:n], classes)
+        size = bisect_right(self.columns[0], end)
+        call, ret, class_of, at = (as_list(column[:size]) for column in self.columns)
+        number: dict[int, int] = {}
+        class_of = [number.setdefault(c, len(number)) for c in class_of]
+        ret = [rank if rank <= end else FOREVER for rank in ret]
+        classes = [self.classes[c] for c in number]
+        return Tasks(call, ret, class_of, at, classes, events=max(0, min(self.events, end + 1)))
 
     def with_classes(self, heads: Sequence[Head | None]) -> Tasks:
         """The tasks with other classes: of each of `classes` the one that takes its place, None
         where its tasks are left out."""
-        import numpy as np
-
         classes, number = _numbered([head for head in heads if head])
         again = iter(number)
-        place = np.array([next(again) if head else -1 for head in heads], np.int32)[self.class_of]
-        stay = place >= 0
-        return Tasks(self.call[stay], self.ret[stay], place[stay], self.at[stay], classes)
+        place = [next(again) if head else -1 for head in heads]
+        call, ret, class_of, at = self.columns
+        columns = [call, ret, [place[c] for c in as_list(class_of)], at]
+        if -1 in place:
+            stays = [c >= 0 for c in columns[2]]
+            columns = [list(compress(as_list(column), stays)) for column in columns]
+        call, ret, class_of, at = columns
+        return Tasks(call, ret, class_of, at, classes, events=self.events)
 
     def ending(self, end: int) -> Task:
         """The task that returns at this rank."""
-        if self._lists:
-            return self[self._lists["ret"].index(end)]
-        return self[int((self._arrays["ret"] == end).argmax())]
+        called = reversed(range(bisect_right(self.columns[0], end)))
+        return self[next(i for i in called if self.columns[1][i] == end)]
 
     def __len__(self) -> int:
-        return self._size
+        return len(self.columns[0])
 
     @overload
     def __getitem__(self, place: int) -> Task: ...
@@ -169,10 +150,8 @@ class Tasks(Sequence[Task]):
     def __getitem__(self, place: int | slice) -> Task | list[Task]:
         if self._tasks is not None or isinstance(place, slice):
             return self._all()[place]
-        held = self._lists or self._arrays
-        f, value, result = self.classes[held["class_of"][place]]
-        call, ret, at = (int(held[name][place]) for name in ("call", "ret", "at"))
-        return Task(f, value, result, call, ret, at)
+        call, ret, c, at = (int(column[place]) for column in self.columns)
+        return Task(*self.classes[c], call, ret, at)
 
     def __iter__(self) -> Iterator[Task]:
         return iter(self._all())
@@ -187,26 +166,12 @@ class Tasks(Sequence[Task]):
 
     def _all(self) -> list[Task]:
         if self._tasks is None:
-            classes = self.classes
+            classes = list(self.classes)
             self._tasks = [
                 Task(*classes[c], call, ret, at)
                 for call, ret, c, at in zip(*self.lists(), strict=True)
             ]
         return self._tasks
-
-    def _array(self, name: str) -> Any:
-        array = self._arrays.get(name)
-        if array is None:
-            import numpy as np
-
-            array = self._arrays[name] = np.array(self._lists[name], _FULL[name])
-        return array
-
-    def _list(self, name: str) -> list[int]:
-        values = self._lists.get(name)
-        if values is None:
-            return self._arrays[name].tolist()  # type: ignore[no-any-return]
-        return values
 
 
 class Encoded(Struct, frozen=True):
@@ -231,7 +196,7 @@ def columns(tasks: Sequence[Task]) -> Tasks:
 def classes(tasks: Iterable[Task]) -> tuple[Sequence[Head], list[int]]:
     """The distinct (f, argument, result) of tasks, and each task's place among them."""
     if isinstance(tasks, Tasks):
-        return tasks.classes, tasks.lists()[2]
+        return tasks.classes, as_list(tasks.columns[2])
     return _numbered([(task.f, task.value, task.result) for task in tasks])
 
 

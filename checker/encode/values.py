@@ -1,18 +1,17 @@
-"""The tasks of a register with their values as small numbers, where no value is written twice."""
+"""The tasks of a register with their values as small numbers."""
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
-from functools import cached_property
-from itertools import count
-from typing import Any
+from typing import NamedTuple
 
 from msgspec import Struct
 
-from weaklink.checker.compiled import machine_code, pays
+from weaklink.checker.encode.arrays import Ints, Speed, Table, as_list, clear, number_of
+from weaklink.checker.encode.kinds import WIDTH, A, B, C, Coded, D, F, coded_of
 from weaklink.checker.encode.tasks import (
     CAS,
+    FOREVER,
     NEVER,
     NOTHING,
     READ,
@@ -22,161 +21,172 @@ from weaklink.checker.encode.tasks import (
     Tasks,
     columns,
 )
-from weaklink.checker.model import UNKNOWN, Head, Model, same, tag
-from weaklink.checker.models.register import CasRegister, Register
+from weaklink.checker.model import Model, tag
+from weaklink.checker.models.register import CasRegister, Register, is_pair
+from weaklink.harness.coded import ABSENT
 
 INITIAL = 0  # the number of the initial value
-WORK = 5  # microseconds that Python takes to number a class
+NAMES = ("write", "cas", "refused")
+WORK = 2  # microseconds that Python takes for a class
 
 
 class Numbers(Struct, frozen=True):
-    """Of each class of tasks: its kind, the number of the value that it read or compared with
-    (`old`, else -1), and of the one that it wrote (`new`, else -1). NEVER is a refusal that saw
-    what it compared with, REFUSED one that does not say what it saw, NOTHING tells nothing.
-    `count` is how many numbers there are; the first ones, up to `written`, are of the initial value
-    and of those that are written; `once` says that no two classes write the same. Lists or
-    arrays."""
+    """By class: its `kind`, the value that it read or compared with (`old`, else -1), and the one
+    that it wrote (`new`, else -1). NEVER is a refusal that saw what it compared with, REFUSED one
+    that does not say what it saw, and NOTHING tells nothing.
 
-    kind: Any
-    old: Any
-    new: Any
+    There are `count` numbers. The first `written` are the initial value and those that are written.
+    """
+
+    kind: Ints
+    old: Ints
+    new: Ints
     count: int
     written: int
-    once: bool
 
 
-class Values:
-    """Tasks with their kinds and values; the lists have a place for each task."""
+class Columns(NamedTuple):
+    """By task: `call` and `ret`, and `kind`, `old` and `new` as in Numbers."""
 
-    def __init__(self, model: Model, tasks: Tasks, numbers: Numbers) -> None:
-        self.model = model
-        self.tasks = tasks
-        self.count = numbers.count
-        self._numbers = numbers
-        self.refused = REFUSED in numbers.kind  # whether there may be one among the tasks
+    call: Ints
+    ret: Ints
+    kind: Ints
+    old: Ints
+    new: Ints
 
-    @cached_property
-    def calls(self) -> list[int]:
-        """The rank of each call."""
-        return self.tasks.lists()[0]
 
-    @cached_property
-    def rets(self) -> list[int]:
-        """The rank of each return, FOREVER where the outcome is unknown."""
-        return self.tasks.lists()[1]
+class Values(Struct, frozen=True):
+    """The tasks of a register in which no value is written twice.
 
-    @cached_property
-    def kind(self) -> list[int]:
-        """What each task is."""
-        return self._each(self._numbers.kind)
+    `call`, `ret`, `kind`, `old` and `new` are those of Columns. Their ranks are all different and
+    leave few out: `ranks` has for each the rank that `tasks` have. There are `count` values.
+    `refused` says whether any task is REFUSED.
+    """
 
-    @cached_property
-    def old(self) -> list[int]:
-        """The value that each task read or compared with, or -1."""
-        return self._each(self._numbers.old)
-
-    @cached_property
-    def new(self) -> list[int]:
-        """The value that each task wrote, or -1."""
-        return self._each(self._numbers.new)
-
-    def _each(self, of_class: Any) -> list[int]:
-        if not isinstance(of_class, list):
-            of_class = of_class.tolist()
-        return [of_class[c] for c in self.tasks.lists()[2]]
-
-    @cached_property
-    def arrays(self) -> tuple[Any, Any, Any]:
-        """kind, old and new as int64 arrays."""
-        import numpy as np
-
-        numbers, class_of = self._numbers, self.tasks.class_of.astype(np.intp)
-        kind, old, new = (
-            np.asarray(column, np.int64)[class_of]
-            for column in (numbers.kind, numbers.old, numbers.new)
-        )
-        return kind, old, new
-
-    def are_unique(self) -> bool:
-        """Whether no value is written twice."""
-        numbers = self._numbers
-        if not numbers.once:
-            return False
-        if self.tasks.is_listed():
-            return sum([new >= 0 for new in self.new]) < numbers.written
-        return int((self.arrays[2] >= 0).sum()) < numbers.written
+    model: Model
+    tasks: Tasks
+    call: Ints
+    ret: Ints
+    kind: Ints
+    old: Ints
+    new: Ints
+    ranks: Sequence[int]
+    count: int
+    refused: bool
 
 
 def prepare(model: Model, tasks: Sequence[Task]) -> Values | None:
     """The tasks of a register with unique values, or None where they are not that."""
     if type(model) not in (Register, CasRegister):
         return None
-    in_columns = columns(tasks)
-    values = Values(model, in_columns, numbers_of(model, in_columns))
-    return values if values.are_unique() else None
+    tasks = columns(tasks)
+    numbers = numbers_of(model, tasks)
+    speed = Speed(spread, len(tasks.classes))
+    of_class = [speed.of(it) for it in (numbers.kind, numbers.old, numbers.new)]
+    kind, old, new = (speed.empty(len(tasks)) for _ in range(3))
+    class_of, is_written = speed.of(tasks.columns[2], "int32"), speed.empty(numbers.written)
+    refusals = speed.run(spread, class_of, *of_class, kind, old, new, is_written)
+    if refusals < 0:
+        return None
+    call, ret, ranks = _ranked(tasks)
+    return Values(model, tasks, call, ret, kind, old, new, ranks, numbers.count, refusals > 0)
+
+
+def _ranked(tasks: Tasks) -> tuple[Ints, Ints, Sequence[int]]:
+    """`call`, `ret` and `ranks` of Values."""
+    call, ret, _, _ = tasks.columns
+    if tasks.events:
+        return call, ret, range(tasks.events)
+    both = as_list(call) + as_list(ret)
+    order = sorted(range(len(both)), key=both.__getitem__)
+    ranks = [both[event] for event in order if both[event] != FOREVER]
+    for rank in range(len(ranks)):
+        both[order[rank]] = rank
+    return both[: len(tasks)], both[len(tasks) :], ranks
 
 
 def numbers_of(model: Model, tasks: Tasks) -> Numbers:
     """The numbers of a register's classes, which are worked out once."""
     initial, classes = model.initial()[0], tasks.classes
     if tasks.numbers is None or tasks.numbers[0] != tag(initial):
-        coded = None
-        if not isinstance(classes, (list, tuple)):
-            coded = _coded_numbers(initial, classes)
-        tasks.numbers = tag(initial), coded or _numbers(initial, classes)
-    numbers: Numbers = tasks.numbers[1]
-    return numbers
+        is_coded = isinstance(classes, Coded) and not is_pair(initial)
+        numbers = _numbers(initial, classes) if is_coded else None  # type: ignore[arg-type]
+        tasks.numbers = tag(initial), numbers or _numbers(initial, coded_of(classes))
+    return tasks.numbers[1]  # type: ignore[no-any-return]
 
 
-def _coded_numbers(initial: Any, classes: Any) -> Numbers | None:
-    """The numbers of classes that are columns of whole numbers; None where they are not, or where
-    some values are lists of two, which stand otherwise where they are part of another."""
-    import numpy as np
-
-    from weaklink.checker.encode.kinds import Coded
-    from weaklink.checker.kernels.number import COUNT, NAMES, TWICE, WRITTEN, number
-
-    code = classes.code(initial) if isinstance(classes, Coded) else None
-    if code is None or not pays(number, WORK * len(classes)):
-        return None
+def _numbers(initial: object, classes: Coded) -> Numbers | None:
     size = len(classes)
-    rows, counts = np.empty((3, size), np.int64), np.empty(3, np.int64)
-    codes, spots = np.empty(3 * size + 2, np.int64), np.empty(4 << size.bit_length(), np.int32)
-    names = classes.places(*NAMES)
-    if not machine_code(number)(classes.columns, names, code, rows, codes, spots, counts):
-        return None
-    kind, old, new = rows
-    return Numbers(kind, old, new, int(counts[COUNT]), int(counts[WRITTEN]), not counts[TWICE])
+    speed = Speed(number, WORK * size)
+    kind, old, new = (speed.empty(size) for _ in range(3))
+    rows, table = speed.of(classes.rows), speed.table(2 * size + 1, 1)
+    names, first = classes.places(*NAMES), classes.code(initial)
+    count, written = speed.run(number, rows, names, first, table, kind, old, new)
+    return Numbers(kind, old, new, count, written) if written else None
 
 
-def _numbers(initial: Any, classes: Sequence[Head]) -> Numbers:
-    number: defaultdict[Any, int] = defaultdict(count().__next__)
-    assert number[tag(initial)] == INITIAL
-    news = [
-        number[tag(value[1] if f == "cas" else value)] if f in ("write", "cas") else -1
-        for f, value, _ in classes
-    ]
-    written = len(number)
-    kinds, olds = [], []
-    for f, value, result in classes:
-        kind, old = WRITE, -1
-        if f == "cas":
-            kind, old = CAS, number[tag(value[0])]
-        elif f != "write":
-            kind, seen = _seen(f, value, result)
-            if kind != NOTHING:
-                old = number[tag(seen)]
-        kinds.append(kind)
-        olds.append(old)
-    values = [new for new in news if new >= 0]
-    once = len({INITIAL, *values}) == 1 + len(values)
-    return Numbers(kinds, olds, news, len(number), written, once)
+def number(
+    rows: Ints, names: tuple[int, ...], initial: int, table: Table, kind: Ints, old: Ints, new: Ints
+) -> tuple[int, int]:
+    """Fill in `kind`, `old` and `new` of Numbers from the rows of Coded, and return `count` and
+    `written`. `names` are the places of NAMES, and `initial` is a code.
+
+    Both are 0 if a value that is read or written is a list of two. That has two codes there, but
+    one code where a compare-and-set names it.
+    """
+    write, cas, refused = names[0], names[1], names[2]
+    known, codes, spots = table
+    clear(spots)
+    count = 1 + number_of((initial,), 0, known, codes, spots)
+    for x in range(len(rows) // WIDTH):
+        at = WIDTH * x
+        f, new[x] = rows[at + F], -1
+        if f == write and rows[at + B] != ABSENT:
+            return 0, 0
+        if f == write or f == cas:
+            new[x] = number_of((rows[at + (A if f == write else B)],), count, known, codes, spots)
+            count += new[x] == count
+    written = count
+    for x in range(len(rows) // WIDTH):
+        at = WIDTH * x
+        f, seen, old[x] = rows[at + F], rows[at + C], -1
+        if f == write:
+            kind[x], seen = WRITE, ABSENT
+        elif f == cas:
+            kind[x], seen = CAS, rows[at + A]
+        elif seen == ABSENT:
+            kind[x], seen = (REFUSED, rows[at + A]) if f == refused else (NOTHING, ABSENT)
+        elif rows[at + D] != ABSENT:
+            return 0, 0
+        else:
+            kind[x] = NEVER if f == refused and seen == rows[at + A] else READ
+        if seen != ABSENT:
+            old[x] = number_of((seen,), count, known, codes, spots)
+            count += old[x] == count
+    return count, written
 
 
-def _seen(f: str, value: Any, result: Any) -> tuple[int, Any]:
-    """The kind of a read or a refusal, and the value that it tells of."""
-    if result is UNKNOWN:
-        return (REFUSED, value[0]) if f == "refused" else (NOTHING, None)
-    if f == "refused" and same(value[0], result):
-        return NEVER, result
-    return READ, result
+def spread(
+    class_of: Ints,
+    kinds: Ints,
+    olds: Ints,
+    news: Ints,
+    kind: Ints,
+    old: Ints,
+    new: Ints,
+    seen: Ints,
+) -> int:
+    """Give each task the numbers of its class. Returns how many are REFUSED, or -1 if a value is
+    written twice. `seen` is room for each value that is written."""
+    for value in range(len(seen)):
+        seen[value] = value == INITIAL
+    refusals = 0
+    for i in range(len(class_of)):
+        c = class_of[i]
+        kind[i], old[i], new[i] = kinds[c], olds[c], news[c]
+        refusals += kinds[c] == REFUSED
+        if news[c] >= 0:
+            if seen[news[c]]:
+                return -1
+            seen[news[c]] = True
+    return refusals

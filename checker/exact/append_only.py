@@ -22,16 +22,16 @@ This is exact: 1 to 3 are forced, and where 4 holds the places are an order that
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import FOREVER, Task
+from weaklink.checker.exact.prefixes import ALL, First, first_wrong
 from weaklink.checker.model import UNKNOWN, Model, tag
 from weaklink.checker.models.number import Counter
 from weaklink.checker.models.queue import AppendList
-from weaklink.checker.search.common import halving
 
 PHANTOM = "phantom"
 PARTED = "lists that part"
@@ -75,16 +75,10 @@ def _is_number(task: Task) -> bool:
     return type(task.result) is int or (task.f == "read" and task.result is None)
 
 
-def first_violation(
-    model: Model, tasks: Sequence[Task], slack: int = 0
-) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task], slack: int = 0) -> First:
     """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
     every look at a prefix. With `slack` a read may be so many changes behind."""
-    if violation(model, tasks, FOREVER - 1, slack) is None:
-        return None
-    ends = [task.ret for task in tasks if task.must]
-    first = yield from halving(lambda end: violation(model, tasks, end, slack), ends)
-    return first
+    return first_wrong(lambda end: violation(model, tasks, end, slack), tasks)
 
 
 def violation(model: Model, tasks: Sequence[Task], end: int, slack: int = 0) -> Violation | None:
@@ -94,7 +88,7 @@ def violation(model: Model, tasks: Sequence[Task], end: int, slack: int = 0) -> 
     return laid if isinstance(laid, Violation) else ordered(laid, end, slack)
 
 
-def chain(model: Model, tasks: Sequence[Task], end: int = FOREVER - 1) -> Chain | Violation:
+def chain(model: Model, tasks: Sequence[Task], end: int = ALL) -> Chain | Violation:
     """The places of a key that only grows, or why there are none."""
     known = [task for task in tasks if task.call <= end]
     return _list(known, end) if type(model) is AppendList else _number(known, end)

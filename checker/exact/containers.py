@@ -5,9 +5,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
-from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import Task, columns, known_at
 from weaklink.checker.exact import lifetimes
 from weaklink.checker.exact.lifetimes import (
@@ -21,7 +20,7 @@ from weaklink.checker.exact.lifetimes import (
     Pair,
     Violation,
 )
-from weaklink.checker.exact.unique_values import UNDECIDED
+from weaklink.checker.exact.prefixes import ALL, UNDECIDED, First, first_of
 from weaklink.checker.fewest import fewest
 from weaklink.checker.model import Model
 from weaklink.checker.search.common import finished
@@ -159,62 +158,40 @@ class Settle:
         return root._replace(wild=tuple(self._wild), others=lives, answers=answers)
 
 
-FEW = 250  # lives that are sooner judged in plain Python
-WORK = 400  # microseconds that Python takes for a life
 SMALL = 60  # lives of a contradiction, of which it is worth trying to do without some
 
-Look = Callable[[int, Given | None], Contradiction | None]  # at a prefix, given who has a wild take
-
-
-class Rules(NamedTuple):
-    """What must not be: for few lives as the rules stand, for many in columns (which see them, the
-    empty answers, and the rank after all events). `groups` numbers the values by priority."""
-
-    few: Callable[[Sequence[Any], Sequence[Life], Sequence[Empty]], Contradiction | None]
-    many: Callable[[Any, Any, int], Contradiction | None]
-    groups: Callable[[list[Any]], list[int]] | None = None
+# What contradicts what among lives and empty answers, given the values by number.
+Rules = Callable[[Sequence[Any], Sequence[Life], Sequence[Empty]], Contradiction | None]
 
 
 class Monitor:
-    """An exact algorithm (see checker/exact/registry.py) for one model, given its rules for lives.
-    So `few` are judged in plain Python; None: as many as that is sooner done for."""
+    """An exact algorithm (see checker/exact/registry.py) for one model, given its rules."""
 
-    def __init__(self, model: type[Model], rules: Rules, few: int | None = None) -> None:
+    def __init__(self, model: type[Model], rules: Rules) -> None:
         self._model = model
-        self.rules = rules
-        self._few = few
+        self._rules = rules
 
     def is_fit(self, model: Model, tasks: Sequence[Task]) -> bool:
         """Whether no value is put in twice."""
         return type(model) is self._model and lifetimes.is_unique(model, tasks)
 
-    def first_violation(
-        self, model: Model, tasks: Sequence[Task]
-    ) -> Generator[None, None, int | None]:
+    def first_violation(self, model: Model, tasks: Sequence[Task]) -> First:
         """The rank of the return that ends the shortest prefix with a violation, or None, or
         UNDECIDED where there were too many ways in which takes without an answer may have taken
-        something. Yields after every look at a prefix: cutting a history short never makes it
-        invalid, so they are searched by halving."""
+        something. Yields after every look at a prefix."""
         box = lifetimes.read(model, tasks)
         first = min(_phantom(box)[0], _taken_twice(box)[0])
-        look = self._looking(box)
         ends = sorted(rank for rank in columns(tasks).lists()[1] if rank < first)
-        if ends:
-            contradiction = yield from self._judge(box, look, ends[-1])
-            if contradiction is UNSURE and first == NEVER:
-                return UNDECIDED
-        if not ends or contradiction is None or contradiction is UNSURE:
-            return None if first == NEVER else first
-        low, high = 0, len(ends) - 1
-        while low < high:
-            yield
-            middle = (low + high) // 2
-            contradiction = yield from self._judge(box, look, ends[middle])
+
+        def violated(end: int) -> First:
+            last = min(end, ends[-1])
+            contradiction = yield from self._judge(box, last)
             if contradiction is None or contradiction is UNSURE:
-                low = middle + 1
-            else:
-                high = middle
-        return ends[low]
+                return UNDECIDED if contradiction is UNSURE and end == ALL else None
+            return end if min(box.wild, default=NEVER) <= last else _seen(contradiction, last)
+
+        end = (yield from first_of(violated, ends)) if ends else None
+        return first if end in (None, UNDECIDED) and first != NEVER else end
 
     def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Violation | None:
         """Why the prefix up to rank `end` has no order, or None."""
@@ -229,41 +206,25 @@ class Monitor:
             twice = (tasks[box.take[v][0]], tasks[box.other[v]])
             put = known_at(tasks[box.put[v][0]], end)
             return Violation(TWICE, *twice, lives=(Pair(put, twice[0]),))
-        contradiction = finished(self._judge(box, self._looking(box), end))
+        contradiction = finished(self._judge(box, end))
         if contradiction is UNSURE:
             return None
         contradiction = self._smallest(box, contradiction)
         return contradiction and _violation(box, tasks, contradiction, end)
 
-    def _looking(self, box: Box) -> Look:
-        """The function that judges a prefix, given which values were taken by wild takes."""
-        rules, values = self.rules, box.values
-        size, few = len(values) + len(box.empties), self._few
-        if few is None:
-            few = size
-            if size > FEW and may_pay(WORK * size):
-                from weaklink.checker.kernels.monitor import narrow, stuck
+    def _look(self, box: Box, end: int, given: Given | None) -> Contradiction | None:
+        """What is wrong with a prefix, given which values were taken by wild takes."""
+        empties = [empty for empty in box.empties if empty.ret <= end]
+        return self._rules(box.values, lifetimes.lives(box, end, given), empties)
 
-                few = FEW if any(pays(kernel, WORK * size) for kernel in (narrow, stuck)) else size
-        if size <= few:
-            return lambda end, given: rules.few(
-                values,
-                lifetimes.lives(box, end, given),
-                [empty for empty in box.empties if empty.ret <= end],
-            )
-        from weaklink.checker.exact.lifetime_columns import Columns
-
-        table = Columns(box, rules.groups)
-        return lambda end, given: rules.many(table.lives(end, given), table.empties(end), box.end)
-
-    def _judge(self, box: Box, look: Look, end: int) -> Settling:
+    def _judge(self, box: Box, end: int) -> Settling:
         """What is wrong with the prefix up to rank `end`, however wild takes are given."""
         wild = [call for call in box.wild if call <= end]
         if not wild:
-            return look(end, {})
+            return self._look(box, end, {})
         contradiction = yield from Settle(
-            lambda given: self._smallest(box, look(end, given)),
-            lambda contradiction, lives: self.rules.few(box.values, lives, _empties(contradiction)),
+            lambda given: self._smallest(box, self._look(box, end, given)),
+            lambda contradiction, lives: self._rules(box.values, lives, _empties(contradiction)),
             lambda value: box.take[value][2] > end,
             wild,
         ).run()
@@ -274,7 +235,7 @@ class Monitor:
         one value may be dropped: what has no order without them has none with them.)"""
         if contradiction is None or len(contradiction.lives) > SMALL:
             return contradiction
-        judge = partial(self.rules.few, box.values)
+        judge = partial(self._rules, box.values)
         empties = _empties(contradiction)
         lives = fewest(contradiction.lives, lambda some: judge(some, empties) is not None)
         return contradiction if lives == contradiction.lives else judge(lives, empties)
@@ -282,6 +243,15 @@ class Monitor:
 
 def _empties(contradiction: Contradiction) -> list[Empty]:
     return [] if contradiction.empty is None else [contradiction.empty]
+
+
+def _seen(contradiction: Contradiction, end: int) -> int:
+    """The last return of a contradiction's operations, up to rank `end`. Its lives gain nothing in
+    the prefix that ends there, so that has no order either, unless there are wild takes."""
+    returns = [rank for life in contradiction.lives for rank in (life.inside, life.out)]
+    return max(
+        rank for rank in (*returns, *(it.ret for it in _empties(contradiction))) if rank <= end
+    )
 
 
 def _phantom(box: Box) -> tuple[int, int]:

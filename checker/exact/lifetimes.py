@@ -20,6 +20,7 @@ Every value has a life that ends, in the order that is looked for and here:
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -155,16 +156,53 @@ def lives(box: Box, end: int, given: dict[int, int] | None) -> list[Life]:
     return alive
 
 
-def chain(known: Sequence[Life], low: int, high: int) -> list[Life] | None:
+class Cover:
+    """The stretches of time in which some value is surely inside."""
+
+    def __init__(self) -> None:
+        self._lows: list[int] = []
+        self._highs: list[int] = []
+
+    def add(self, low: int, high: int) -> None:
+        """Note that a value is surely inside between two ranks, if there is time between them."""
+        if low < high:
+            first, last = bisect_right(self._highs, low), bisect_left(self._lows, high)
+            if first < last:
+                low, high = min(low, self._lows[first]), max(high, self._highs[last - 1])
+            self._lows[first:last], self._highs[first:last] = [low], [high]
+
+    def around(self, rank: int) -> tuple[int, int]:
+        """The stretch that a rank is in; from itself to itself if it is in none."""
+        i = bisect_left(self._lows, rank) - 1
+        return (self._lows[i], self._highs[i]) if i >= 0 and rank < self._highs[i] else (rank, rank)
+
+    def first_inside(self, empties: Sequence[Empty]) -> Empty | None:
+        """The first of these empty answers during which something was inside all the time."""
+        return next((it for it in empties if self.around(it.call)[1] > it.ret), None)
+
+
+def not_empty(known: Sequence[Life], empties: Sequence[Empty]) -> Contradiction | None:
+    """An empty answer that has no moment at which no value is surely inside, or None."""
+    cover = Cover()
+    for life in known if empties else ():
+        cover.add(life.inside, life.leaving)
+    empty = cover.first_inside(empties)
+    return empty and Contradiction(EMPTY, chain(known, empty.call, empty.ret), empty)
+
+
+def chain(known: Sequence[Life], low: int, high: int) -> list[Life]:
     """As few lives as can be of which at every moment from rank `low` to `high`, both included, one
-    is surely inside; None where there is a moment without. Each is surely inside before the one
-    before it is leaving."""
+    is surely inside. There must be such lives. Each is surely inside before the one before it is
+    leaving."""
+    near = [i for i, life in enumerate(known) if life.inside < high and low < life.leaving]
+    near.sort(key=lambda i: -known[i].inside)
     links: list[Life] = []
     while low <= high:
-        over = [life for life in known if life.inside < low < life.leaving]
-        if not over:
-            return None
-        links.append(max(over, key=lambda life: life.leaving))
+        over = []
+        while near and known[near[-1]].inside < low:
+            over.append(near.pop())
+        links.append(known[max(sorted(over), key=lambda i: known[i].leaving)])
+        assert links[-1].leaving > low
         low = links[-1].leaving
     return links
 

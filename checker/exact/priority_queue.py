@@ -1,4 +1,4 @@
-"""Priority queues into which no value is put twice, in O(n log n).
+"""Priority queues into which no value is put twice, without a search.
 
 Lives are those of lifetimes.py. A value may be taken only while no value that comes before it (of
 less priority number) is inside; what comes after it does not matter. So go through the values from
@@ -24,9 +24,6 @@ their order by induction, for G with all these moments added. In it nothing of t
 an x is taken, and values of equal priority do not matter to one another. As for G, no x is inside
 at any of it. An empty answer is placed at a gap of all, put into G.
 
-Between the right end of what is covered (a call) and the next left end (a return) there is always a
-step from one rank to the next, and gaps can be counted by such steps.
-
 Source: Bouajjani, Enea and Wang 2017 have the bad patterns; the narrowing is ours.
 """
 
@@ -34,152 +31,58 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Any, NamedTuple
+from operator import itemgetter
+from typing import Any, NamedTuple
 
-from weaklink.checker.compiled import machine_code
-from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Empty, Life, chain
+from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Cover, Empty, Life, chain
 from weaklink.checker.models.queue import order
-
-if TYPE_CHECKING:
-    from weaklink.checker.exact.lifetime_columns import Lives
 
 
 class Narrow(NamedTuple):
-    """A life as it is and as it was narrowed."""
+    """A life as it was narrowed, and as it `was`. So many lives have a `lower` priority number."""
 
-    value: int
     inside: int
     leaving: int
     was: Life
+    lower: int
 
 
 def contradiction(
     values: Sequence[Any], known: Sequence[Life], empties: Sequence[Empty]
 ) -> Contradiction | None:
-    """What contradicts what, or None: the rules as they stand, in quadratic time."""
+    """What contradicts what, or None."""
     before: list[Narrow] = []
-    ordered = sorted(known, key=lambda life: order(values[life.value]))
-    for _, equal in groupby(ordered, key=lambda life: order(values[life.value])):
-        covered = _covered(before)
+    cover = Cover()
+    ordered = sorted(((order(values[life.value]), life) for life in known), key=itemgetter(0))
+    for _, equal in groupby(ordered, key=itemgetter(0)):
         narrowed = []
-        for life in equal:
-            late, early = life.leaving, life.out
-            leaving = next((high for low, high in covered if low < late < high), late)
-            out = next((low for low, high in covered if low < early < high), early)
+        for _, life in equal:
+            leaving, out = cover.around(life.leaving)[1], cover.around(life.out)[0]
             if leaving >= out:
-                why = _covering_lives(before, late, early, values)
-                return Contradiction(ORDER, [life, *(other for other in why if other != life)])
-            narrowed.append(Narrow(life.value, min(life.inside, out), leaving, life))
+                return Contradiction(ORDER, [life, *_covering(before, life.leaving, life.out)])
+            narrowed.append(Narrow(min(life.inside, out), leaving, life, len(before)))
+        for narrow in narrowed:
+            cover.add(narrow.inside, narrow.leaving)
         before += narrowed
-    covered = _covered(before)
-    for empty in empties:
-        if any(low < empty.call and empty.ret < high for low, high in covered):
-            return Contradiction(
-                EMPTY, _covering_lives(before, empty.call, empty.ret, values), empty
-            )
-    return None
+    empty = cover.first_inside(empties)
+    return empty and Contradiction(EMPTY, _covering(before, empty.call, empty.ret), empty)
 
 
-def _covered(before: Sequence[Narrow]) -> list[tuple[int, int]]:
-    """The stretches inside which some value is surely inside."""
-    stretches: list[tuple[int, int]] = []
-    for low, high in sorted((n.inside, n.leaving) for n in before if n.inside < n.leaving):
-        if stretches and low < stretches[-1][1]:
-            stretches[-1] = (stretches[-1][0], max(stretches[-1][1], high))
-        else:
-            stretches.append((low, high))
-    return stretches
-
-
-def _covering_lives(
-    before: Sequence[Narrow], low: int, high: int, values: Sequence[Any]
-) -> list[Life]:
+def _covering(before: Sequence[Narrow], low: int, high: int) -> list[Life]:
     """Lives that by themselves leave no gap from rank `low` to `high`, both included: a chain of
     narrowed ones, and for each what it was narrowed by."""
-    by_value = {narrow.value: narrow for narrow in before}
+    narrowed = [Life(place, 0, it.inside, it.leaving, 0) for place, it in enumerate(before)]
     lives: dict[int, Life] = {}
     todo = [(len(before), low, high)]
-    rank = {narrow.value: i for i, narrow in enumerate(before)}
     while todo:
         count, low, high = todo.pop()
-        narrowed = [Life(n.value, 0, n.inside, n.leaving, 0) for n in before[:count]]
-        for link in chain(narrowed, low, high) or ():
-            narrow = by_value[link.value]
+        for link in chain(narrowed[:count], low, high):
             if link.value in lives:
                 continue
-            lives[link.value] = narrow.was
-            count = _lower(before, rank[link.value], values)
-            if narrow.leaving > narrow.was.leaving:
-                todo.append((count, narrow.was.leaving, narrow.leaving - 1))
-            if narrow.inside < narrow.was.inside:
-                todo.append((count, narrow.inside + 1, narrow.was.out))
+            inside, leaving, was, lower = before[link.value]
+            lives[link.value] = was
+            if leaving > was.leaving:
+                todo.append((lower, was.leaving, leaving - 1))
+            if inside < was.inside:
+                todo.append((lower, inside + 1, was.out))
     return list(lives.values())
-
-
-def _lower(before: Sequence[Narrow], place: int, values: Sequence[Any]) -> int:
-    """How many values have a lower priority than the one at this place."""
-    rank = order(values[before[place].value])
-    while place and order(values[before[place - 1].value]) == rank:
-        place -= 1
-    return place
-
-
-def groups(values: list[Any]) -> list[int]:
-    """For each value the number of its priority, from the first to come out."""
-    keys = [order(value) for value in values]
-    number = {key: i for i, key in enumerate(sorted(set(keys)))}
-    return [number[key] for key in keys]
-
-
-def many(known: Lives, empties: Any, end: int) -> Contradiction | None:
-    """The quick twin of `contradiction`, for many lives: in columns, by a kernel."""
-    import numpy as np
-
-    from weaklink.checker.kernels.monitor import narrow
-
-    _, call, ret = map(np.ascontiguousarray, empties)  # else the kernel is compiled twice
-    known = known.only(np.argsort(known.group, kind="stable"))
-    inside, leaving, out = known.inside.copy(), known.leaving.copy(), known.out.copy()
-    bad = int(machine_code(narrow)(known.group, inside, leaving, out, call, ret, end + 1))
-    if bad < 0:
-        return None
-    narrowed = known._replace(inside=inside, leaving=leaving, out=out)
-    if bad < len(known.value):
-        life = known.at(bad)
-        why = _covering_lives_of_many(
-            known, narrowed, int(known.group[bad]), life.leaving, life.out
-        )
-        return Contradiction(ORDER, [life, *why])
-    empty = Empty(*(int(column[bad - len(known.value)]) for column in empties))
-    last = int(known.group[-1]) + 1
-    return Contradiction(
-        EMPTY, _covering_lives_of_many(known, narrowed, last, empty.call, empty.ret), empty
-    )
-
-
-def _covering_lives_of_many(
-    known: Lives, narrowed: Lives, group: int, low: int, high: int
-) -> list[Life]:
-    """Lives of lower groups that leave no gap from rank `low` to `high`, with all that narrowed
-    them (see `_covering_lives`)."""
-    import numpy as np
-
-    from weaklink.checker.exact.lifetime_columns import chain_of
-
-    lives: dict[int, None] = {}
-    todo = [(group, low, high)]
-    by_inside = np.argsort(narrowed.inside, kind="stable")
-    while todo:
-        group, low, high = todo.pop()
-        before = by_inside[narrowed.group[by_inside] < group]
-        for link in chain_of(narrowed.only(before), low, high):
-            i = int(before[link])
-            if i in lives:
-                continue
-            lives[i] = None
-            own_group = int(known.group[i])
-            if narrowed.leaving[i] > known.leaving[i]:
-                todo.append((own_group, int(known.leaving[i]), int(narrowed.leaving[i]) - 1))
-            if narrowed.inside[i] < known.inside[i]:
-                todo.append((own_group, int(narrowed.inside[i]) + 1, int(known.out[i])))
-    return [known.at(i) for i in lives]

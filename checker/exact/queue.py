@@ -34,43 +34,25 @@ the proof with ranks, unknown outcomes and the drain is ours.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from itertools import accumulate
+from operator import attrgetter
+from typing import Any
 
-from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Empty, Life, chain
-
-if TYPE_CHECKING:
-    from weaklink.checker.exact.lifetime_columns import Lives
+from weaklink.checker.exact.lifetimes import NEVER, ORDER, Contradiction, Empty, Life, not_empty
 
 
 def contradiction(
     values: Sequence[Any], known: Sequence[Life], empties: Sequence[Empty]
 ) -> Contradiction | None:
-    """What contradicts what, or None: the rules as they stand, in quadratic time."""
+    """What contradicts what, or None."""
+    by_put = sorted(known, key=attrgetter("put"))
+    puts = [life.put for life in by_put]
+    # by place: when the first must be out of those that are put in from there on
+    first_out = list(accumulate([life.out for life in reversed(by_put)], min, initial=NEVER))[::-1]
     for a in known:
-        for b in known:
-            if a.inside < b.put and b.out < a.leaving:
-                return Contradiction(ORDER, [b, a])
-    for empty in empties:
-        inside = chain(known, empty.call, empty.ret)
-        if inside is not None:
-            return Contradiction(EMPTY, inside, empty)
-    return None
-
-
-def many(known: Lives, empties: Any, end: int) -> Contradiction | None:
-    """The quick twin of `contradiction`, for many lives, in columns: each value is only compared
-    with the one that leaves last of those that must be put in before it."""
-    import numpy as np
-
-    from weaklink.checker.exact.lifetime_columns import covered
-
-    before = np.searchsorted(known.inside, known.put)
-    latest = np.append(-1, np.maximum.accumulate(known.leaving))[before]
-    bad = np.flatnonzero(latest > known.out)
-    if len(bad):
-        b = int(bad[np.argmin(known.out[bad])])
-        a = int(np.argmax(known.leaving[: before[b]]))
-        return Contradiction(ORDER, [known.at(b), known.at(a)])
-    covering = covered(known, empties)
-    return None if covering is None else Contradiction(EMPTY, *covering)
+        if first_out[bisect_right(puts, a.inside)] < a.leaving:
+            b = next(b for b in known if a.inside < b.put and b.out < a.leaving)
+            return Contradiction(ORDER, [b, a])
+    return not_empty(known, empties)

@@ -1,7 +1,7 @@
 """Refused compare-and-sets that do not say what they saw, among unique values: a search in time.
 
 Such a refusal says only that at one moment between its call and its return the value was not `old`.
-All else is as in checker/exact/unique_values.py: blocks of values, each value an *epoch* of its
+All else is as in checker/exact/blocks.py: blocks of values, and each value is an *epoch* of its
 block. An epoch starts when its value is written, at the latest at `latest` (the least return of its
 operations), and ends when the next one starts, at the earliest at `earliest` (their greatest call).
 A refusal of `old` called at c and returned at r fails only if the epoch of `old` starts before c
@@ -43,213 +43,411 @@ Which configurations are superfluous (`_covers`): those that another one follows
 or (b), or of (c): its value is refused by nobody any more and its chain is at its end, its spent
 blocks are spent in the other one too, and it began no earlier. For (c): it changes only for a block
 that cannot be hidden, and then that one could not hide it either.
+
+Two more rules save work. A write of unknown outcome, called before now, is *plain* if no refusal of
+its value is called from now on, and no compare-and-set names it. Plain writes are alike: each may
+come at any moment, none has to, and none of them is ever refused, so in any order two of them can
+change places. One stands for all, and only how many are spent counts.
+
+Most of a long history need not be gone through. A *cut* is the first return at t of a block that is
+still there after it, where of all blocks that have to come no other was called before t and starts
+after it. Whatever came before, every configuration is in this block at t, and what comes later
+depends on the past only by the writes of unknown outcome that are spent. Between two cuts where no
+refusal matters, all that has to come has an order, and nothing there asks when the block of the
+second one came: it may have come at t itself, which is best for what is refused later. So the
+search *leaps* from the cut after some refusals to the last one before others.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
-from msgspec import Struct
+from weaklink.checker.encode.arrays import Ints, Speed
+from weaklink.checker.encode.tasks import CAS, FOREVER, NOTHING, REFUSED, WRITE
+from weaklink.checker.encode.values import INITIAL, Columns
+from weaklink.checker.exact.blocks import NEEDED, UNNEEDED, UNWRITTEN, Blocks, called_by
 
-from weaklink.checker.encode.tasks import FOREVER
+MOST = 2000  # configurations at a time
+LOOKS = 20_000_000  # comparisons of configurations in all: about a second of machine code
+PLACED, STUCK, GAVE_UP = range(3)
+KEEP, STEP, LEAVE = range(3)  # a configuration stays, goes along its chain, or to another block
 
-MOST = 2000  # configurations at a time; more than that is given up
+
+class Block(NamedTuple):
+    """A block: its `first` value, when it starts at the latest and ends at the earliest, and the
+    rank after which it is a `plain` write (FOREVER: never)."""
+
+    first: int
+    start: int
+    end: int
+    plain: int
 
 
-class Epoch(Struct, frozen=True):
-    """A value's life. `call` is its writer's, `latest` when it starts and `earliest` when it ends
-    at the latest and at the earliest. `block` is the value that its block starts with, `place` its
-    own in the chain, `after` the value that follows (-1 for none), `before` the greatest `earliest`
-    of the chain so far. `is_sure` is false for what may not have happened at all."""
+class Epoch(NamedTuple):
+    """A value with its block, its writer's `call`, and what Blocks and Events say of it."""
 
+    value: int
+    block: Block
     call: int
-    latest: int
-    earliest: int
-    block: int
+    state: int
     place: int
     after: int
     before: int
-    is_sure: bool
-
-
-class Block(Struct, frozen=True):
-    """When all of a block starts at the latest, and ends at the earliest."""
-
     latest: int
     earliest: int
+    refused: int
+    called: int
 
 
-class Refusal(Struct, frozen=True):
-    """A compare-and-set of `old` that was refused, between its call and its return."""
+class Configuration(NamedTuple):
+    """A state of the search. `used` counts the plain writes that are spent. The other spent blocks
+    are in the list of its Front, from place `first` to before `last`."""
 
-    call: int
-    ret: int
-    old: int
-
-
-class Lives(Struct, frozen=True):
-    """All of a prefix. Epochs by value, blocks by first value; `tails` are the compare-and-sets
-    that may follow a chain's last value, by that: the values they write."""
-
-    epochs: dict[int, Epoch]
-    blocks: dict[int, Block]
-    tails: dict[int, list[int]]
-    refusals: list[Refusal]
-
-
-class Configuration(Struct, frozen=True):
-    """A state of the search that the module describes."""
-
-    value: int
+    here: Epoch
     since: int
     begun: int
-    spent: frozenset[int]
+    used: int
+    first: int
+    last: int
 
 
-def relevant(lives: Lives) -> list[Refusal]:
-    """The refusals that not every order of the blocks allows: others were called before their value
-    could be there, or return after it was gone for certain."""
-    gone = _gone(lives)
-    refusals = []
-    for refusal in lives.refusals:
-        epoch = lives.epochs.get(refusal.old)
-        if epoch is None or epoch.call > refusal.call:
-            continue
-        if not epoch.is_sure or gone[refusal.old] >= refusal.ret:
-            refusals.append(refusal)
-    return refusals
+class Front(NamedTuple):
+    """The configurations at one time, and the blocks that they have spent."""
+
+    all: list[Configuration]
+    spent: list[Block]
 
 
-def _gone(lives: Lives) -> dict[int, int]:
-    """By when each value is gone for certain: when the next one of its chain has to start, or a
-    block that comes after its own in real time."""
-    blocks = lives.blocks
-    later = sorted(blocks, key=lambda b: -blocks[b].earliest)
-    first = second = FOREVER  # the two least `latest` of the blocks that come later
-    whose, i = -1, 0
-    end_of = {}
-    for b in sorted(blocks, key=lambda b: -blocks[b].latest):
-        while i < len(later) and blocks[later[i]].earliest > blocks[b].latest:
-            latest = blocks[later[i]].latest
-            if latest < first:
-                first, second, whose = latest, first, later[i]
-            else:
-                second = min(second, latest)
-            i += 1
-        end_of[b] = second if whose == b else first
-    gone: dict[int, int] = {}
-    for value, epoch in sorted(lives.epochs.items(), key=lambda item: -item[1].place):
-        last = end_of[epoch.block]
-        if epoch.after >= 0:
-            last = min(gone[epoch.after], lives.epochs[epoch.after].latest)
-        gone[value] = last
-    return gone
+Ways = list[tuple[Epoch, int]]  # in which a configuration goes on: where to, and how
 
 
-def place(lives: Lives) -> int | None:
-    """The return at which no configuration is left; -1 where there is an order. None where there
-    were too many."""
-    return _Sweep(lives).run()
+class Events(NamedTuple):
+    """By rank: the `task` at whose return an epoch must have started, or which is a refusal that
+    matters. By rank + 1: how `late` the blocks that have started by then end, at the earliest. By
+    value: the last return and the last call of its refusals, the first compare-and-set of unknown
+    outcome that may follow it (`tail`), and the `next` that may follow the same. -1 is none."""
+
+    task: Ints
+    late: Ints
+    refused: Ints
+    called: Ints
+    tail: Ints
+    next: Ints
 
 
-class _Sweep:
-    def __init__(self, lives: Lives) -> None:
-        self._epochs, self._blocks, self._tails = lives.epochs, lives.blocks, lives.tails
-        refusals = relevant(lives)
-        self._events: list[tuple[int, Refusal | int]] = sorted(
-            [(refusal.ret, refusal) for refusal in refusals]
-            + [(e.latest, v) for v, e in lives.epochs.items() if -1 < e.latest < FOREVER],
-            key=lambda event: event[0],
-        )
-        self._refused: dict[int, int] = {}  # by value: the last return of a refusal
-        for refusal in refusals:
-            self._refused[refusal.old] = max(refusal.ret, self._refused.get(refusal.old, -1))
+def place(tasks: Columns, end: int, blocks: Blocks) -> int:
+    """Whether the refusals up to rank `end` can be PLACED among blocks that are fine. Nobody knows
+    before how long that takes. So Python gets more time bit by bit, until machine code pays."""
+    ranks, values = len(blocks.zone), len(blocks.state)
+    looks = ranks
+    while True:
+        speed = Speed(sweep, 2 * looks)
+        looks = LOOKS if speed.is_compiled else min(looks, LOOKS)
+        tasks, blocks = Columns(*map(speed.of, tasks)), Blocks(*map(speed.of, blocks))
+        events = Events(*map(speed.empty, [*2 * [ranks], *4 * [values]]))
+        outcome: int = speed.run(sweep, tasks, end, blocks, events, looks)
+        if outcome != GAVE_UP or looks == LOOKS:
+            return outcome
+        looks *= 8
 
-    def run(self) -> int | None:
-        """Go through all events; the result is that of `place`."""
-        front = [Configuration(0, -1, -1, frozenset())]
-        for now, event in self._events:
-            step = self._start if isinstance(event, int) else self._refuse
-            after: list[Configuration] = []
-            for old in front:
-                for new in step(old, event, now):  # type: ignore[arg-type]
-                    self._insert(after, new, now)
-            if not after:
-                return now
-            if len(after) > MOST:
-                return None
-            front = after
-        return -1
 
-    def _start(self, c: Configuration, value: int, now: int) -> Iterator[Configuration]:
-        """A value must have come by now."""
-        epoch, here = self._epochs[value], self._epochs[c.value]
-        block = self._blocks[epoch.block]
-        can = epoch.call < now and epoch.before < now
-        if epoch.block == here.block:
-            if epoch.place <= here.place:
-                yield c
-            elif can:
-                yield Configuration(value, now, c.begun, c.spent)
-            return
-        if block.latest < now or epoch.block in c.spent:
-            yield Configuration(c.value, c.since, c.begun, c.spent - {epoch.block})
-            return
-        if block.earliest < c.begun:
-            yield c
-        if can and self._blocks[here.block].earliest < now:
-            yield Configuration(value, now, now, self._left(c, now))
+def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) -> int:
+    """Go through the returns, comparing configurations at most `looks` times."""
+    spans = _prepare(tasks, end, blocks, events)
+    epoch = _epoch(INITIAL, INITIAL, tasks, blocks, events)
+    front = Front([Configuration(epoch, -1, -1, 0, 0, 0)], [epoch.block])
+    after, ways = Front(front.all[:0], front.spent[:0]), [(epoch, KEEP)]
+    ready, plain, called = front.spent[:0], front.spent[:0], 0
+    for cut, last in spans:
+        for now in range(max(cut, 0), last + 1):
+            i = events.task[now]
+            if i < 0:
+                continue
+            value = tasks.new[i] if tasks.new[i] >= 0 else tasks.old[i]
+            epoch = _epoch(value, blocks.block[value], tasks, blocks, events)
+            asked = tasks.call[i] if tasks.kind[i] == REFUSED else -1
+            if now != cut and not _moves(front, epoch, asked):
+                continue
+            if asked >= 0:
+                called = _get_ready(ready, plain, called, now, tasks, blocks, events)
+            after.all.clear()
+            after.spent.clear()
+            for c in front.all:
+                ways.clear()
+                if now == cut:
+                    ways.append((epoch, LEAVE))
+                elif asked < 0:
+                    _start(ways, c, front, epoch, now)
+                elif c.here.value != value or c.since > asked:
+                    ways.append((c.here, KEEP))
+                elif c.here.earliest < now:
+                    _follow(ways, c.here, now, tasks, blocks, events)
+                    for first in _others(c, front, ready, plain, now):
+                        other = _epoch(first, first, tasks, blocks, events)
+                        ways.append((other, LEAVE))
+                for to, how in ways:
+                    looks -= len(after.all)
+                    _insert(_moved(c, front, to, how, after, now), after, now)
+                if len(after.all) >= MOST or looks < 0:
+                    return GAVE_UP
+            if len(after.all) == 0:
+                return STUCK
+            front, after = after, front
+    return PLACED
 
-    def _refuse(self, c: Configuration, refusal: Refusal, now: int) -> Iterator[Configuration]:
-        """A value was not there at some moment."""
-        if c.value != refusal.old or c.since > refusal.call:
-            yield c
-            return
-        here = self._epochs[c.value]
-        if here.earliest > now:
-            return
-        if here.after >= 0:
-            if self._epochs[here.after].call < now:
-                yield Configuration(here.after, now, c.begun, c.spent)
-            return
-        for value in self._tails.get(c.value, ()):
-            if self._epochs[value].call < now:
-                yield Configuration(value, now, c.begun, c.spent)
-        left = self._left(c, now)
-        for value, block in self._blocks.items():
-            is_new = value != here.block and value not in c.spent and block.latest > now
-            if is_new and self._epochs[value].call < now:
-                yield Configuration(value, now, now, left)
 
-    def _left(self, c: Configuration, now: int) -> frozenset[int]:
-        """What is spent when a configuration's block has been left."""
-        return frozenset(self._spent(c, now))
+def _epoch(value: int, first: int, tasks: Columns, blocks: Blocks, events: Events) -> Epoch:
+    """The epoch of a value, in the block that begins with `first`."""
+    return Epoch(
+        value,
+        _block(first, blocks, events),
+        -1 if value == INITIAL else tasks.call[blocks.writer[value]],
+        blocks.state[value],
+        blocks.place[value],
+        blocks.after[value],
+        blocks.before[value],
+        blocks.latest[value],
+        blocks.earliest[value],
+        events.refused[value],
+        events.called[value],
+    )
 
-    def _spent(self, c: Configuration, now: int) -> Iterable[int]:
-        block = self._epochs[c.value].block
-        return (*c.spent, block) if self._blocks[block].latest > now else c.spent
 
-    def _insert(self, front: list[Configuration], new: Configuration, now: int) -> None:
-        if any(self._covers(old, new, now) for old in front):
-            return
-        front[:] = [old for old in front if not self._covers(new, old, now)]
-        front.append(new)
+def _block(first: int, blocks: Blocks, events: Events) -> Block:
+    is_free = (blocks.state[first] == UNNEEDED) & (events.tail[first] < 0)
+    called = events.called[first]
+    return Block(first, blocks.start[first], blocks.end[first], called if is_free else FOREVER)
 
-    def _covers(self, a: Configuration, b: Configuration, now: int) -> bool:
-        """Whether b is superfluous beside a."""
-        epoch_a, epoch_b = self._epochs[a.value], self._epochs[b.value]
-        spent = set(self._spent(a, now))
-        if not spent.issubset(self._spent(b, now)):
-            return False
-        if epoch_a.block == epoch_b.block:
-            if a.value == b.value:
-                return a.since >= b.since and a.begun >= b.begun
-            is_behind = epoch_a.is_sure and epoch_a.place < epoch_b.place
-            return is_behind and a.begun >= b.begun
-        block = self._blocks[epoch_b.block]
-        if self._blocks[epoch_a.block].earliest > now:
-            return False
-        if block.latest > now and epoch_b.block not in spent:
+
+# Before the search: what happens when, and which stretches of time matter.
+
+
+def _prepare(tasks: Columns, end: int, blocks: Blocks, events: Events) -> list[tuple[int, int]]:
+    """Fill in the events. Returns the stretches in which refusals matter, each from a cut (-1: from
+    the beginning) to a cut or the end."""
+    call, ret, kind, old, new = tasks
+    _clear(blocks, events)
+    spans = [(-1, -1)]
+    cut = start = -1  # the last cut, and the last start of the blocks that were called
+    last = INITIAL  # the block that starts there
+    asked = -1  # the last return of a refusal that matters
+    for i in range(called_by(call, end)):
+        if call[i] > start > cut and blocks.end[last] > start:
+            _add_span(spans, cut, start, asked)
+            cut = start
+        value = new[i] if new[i] >= 0 else old[i]
+        if kind[i] == REFUSED:
+            if ret[i] <= end and _matters(value, call[i], ret[i], tasks, blocks, events):
+                asked = max(asked, ret[i])
+                events.task[ret[i]] = i
+                events.refused[value] = max(events.refused[value], ret[i])
+                events.called[value] = call[i]
+        elif new[i] >= 0 and blocks.state[value] == UNNEEDED:
+            _may_come(value, call[i], blocks)
+            if kind[i] == CAS:
+                blocks.place[value] = FOREVER  # it comes in the block of its old value
+                events.next[value], events.tail[old[i]] = events.tail[old[i]], value
+        elif kind[i] != NOTHING:
+            if ret[i] == blocks.latest[value] < FOREVER:
+                events.task[ret[i]] = i
+            if kind[i] == WRITE and blocks.start[value] > start:
+                start, last = blocks.start[value], value
+    _add_span(spans, cut, end, asked)
+    return spans
+
+
+def _clear(blocks: Blocks, events: Events) -> None:
+    """Fill in `late`, and -1 for all other events."""
+    task, late = events.task, events.late
+    for value in range(len(events.tail)):
+        events.refused[value] = events.called[value] = events.tail[value] = -1
+    for rank in range(len(late)):
+        task[rank] = late[rank] = -1
+    for block in blocks.firsts:
+        if block < 0:
+            break
+        late[blocks.start[block] + 1] = blocks.end[block]
+    for rank in range(1, len(late)):
+        late[rank] = late[rank] if late[rank] > late[rank - 1] else late[rank - 1]
+
+
+def _add_span(spans: list[tuple[int, int]], cut: int, last: int, asked: int) -> None:
+    """Note the stretch after a cut, if a refusal that was called before its end returns in it or
+    later."""
+    if asked > cut:
+        first = spans.pop()[0] if spans[-1][1] == cut else cut
+        spans.append((first, last))
+
+
+def _may_come(value: int, call: int, blocks: Blocks) -> None:
+    """Make a block of a value that may have been written, by what was called then."""
+    blocks.block[value], blocks.place[value], blocks.before[value] = value, 0, -1
+    blocks.start[value] = FOREVER
+    blocks.earliest[value] = blocks.end[value] = call
+
+
+def _matters(
+    value: int, call: int, ret: int, tasks: Columns, blocks: Blocks, events: Events
+) -> bool:
+    """Whether some order of the blocks may forbid a refusal of a value. None does if the value was
+    not written by its call, or if another value is there at some moment of it. That is so if the
+    next one of the chain has to come by then, or a block that comes after this one; or if another
+    block is seen before and after such a moment. As no two are there at once, it is enough to ask
+    for the last one that starts before some rank."""
+    writer, after = blocks.writer[value], blocks.after[value]
+    if blocks.state[value] == UNWRITTEN or (writer >= 0 and tasks.call[writer] > call):
+        return False
+    if after >= 0 and blocks.latest[after] < ret:
+        return False
+    f, s = blocks.start[blocks.block[value]], blocks.end[blocks.block[value]]
+    if f < s:
+        return not (blocks.zone[f + 1] > call or events.late[ret] > s)
+    return not (blocks.zone[ret + 1] > call or events.late[ret] > f)
+
+
+# The ways in which a configuration goes on.
+
+
+def _moves(front: Front, epoch: Epoch, asked: int) -> bool:
+    """Whether any configuration has to change where an epoch must have started, or is refused by
+    what was called at rank `asked`."""
+    for c in front.all:
+        if asked >= 0:
+            has_to = c.here.value == epoch.value and c.since <= asked
+        elif epoch.block.first == c.here.block.first:
+            has_to = epoch.place > c.here.place
+        else:
+            has_to = epoch.block.start == epoch.latest and not _is_spent(epoch.block, c, front)
+        if has_to:
             return True
-        is_free = epoch_a.after < 0 and self._refused.get(a.value, -1) <= now
-        return is_free and a.begun >= b.begun
+    return False
+
+
+def _start(ways: Ways, c: Configuration, front: Front, epoch: Epoch, now: int) -> None:
+    """An epoch must have started by now."""
+    can = epoch.call < now and epoch.before < now
+    if epoch.block.first == c.here.block.first:
+        if epoch.place <= c.here.place:
+            ways.append((c.here, KEEP))
+        elif can:
+            ways.append((epoch, STEP))
+    elif epoch.block.start < now or _is_spent(epoch.block, c, front):
+        ways.append((c.here, KEEP))
+    else:
+        if epoch.block.end < c.begun:
+            ways.append((c.here, KEEP))
+        if can and c.here.block.end < now:
+            ways.append((epoch, LEAVE))
+
+
+def _follow(
+    ways: Ways, here: Epoch, now: int, tasks: Columns, blocks: Blocks, events: Events
+) -> None:
+    """The epoch that is here must end by now, and a compare-and-set may follow it: the next of the
+    chain, else one of unknown outcome. Of those that are plain, one will do."""
+    value, has_plain = here.after if here.after >= 0 else events.tail[here.value], False
+    while value >= 0:
+        epoch = _epoch(value, here.block.first, tasks, blocks, events)
+        is_plain = _block(value, blocks, events).plain < now
+        if epoch.call < now and not (is_plain and has_plain):
+            ways.append((epoch, STEP))
+            has_plain = has_plain or is_plain
+        value = -1 if here.after >= 0 else events.next[value]
+
+
+def _others(
+    c: Configuration, front: Front, ready: list[Block], plain: list[Block], now: int
+) -> list[int]:
+    """The blocks that may come where the epoch that is here must end by now."""
+    own, is_last = c.here.block, c.here.after < 0
+    others = [
+        b.first for b in ready if is_last and b.first != own.first and not _is_spent(b, c, front)
+    ]
+    used = c.used + (own.plain < now)
+    for k in range(c.first, c.last):
+        used += front.spent[k].plain < now
+    if is_last and used < len(plain):
+        others.append(plain[-1].first)
+    return others
+
+
+def _get_ready(
+    ready: list[Block],
+    plain: list[Block],
+    called: int,
+    now: int,
+    tasks: Columns,
+    blocks: Blocks,
+    events: Events,
+) -> int:
+    """Bring up to now the lists of blocks that can come: the `plain` writes, and the others that
+    are `ready`. Returns how many tasks have been called; `called` had been the last time."""
+    while called < len(tasks.call) and tasks.call[called] < now:
+        if tasks.kind[called] == WRITE and blocks.start[tasks.new[called]] > now:
+            ready.append(_block(tasks.new[called], blocks, events))
+        called += 1
+    plain.extend([block for block in ready if block.plain < now])
+    ready[:] = [block for block in ready if block.plain >= now and block.start > now]
+    return called
+
+
+def _is_spent(block: Block, c: Configuration, front: Front) -> bool:
+    is_spent = False
+    for k in range(c.first, c.last):
+        is_spent |= front.spent[k].first == block.first
+    return is_spent
+
+
+def _moved(
+    c: Configuration, front: Front, to: Epoch, how: int, after: Front, now: int
+) -> Configuration:
+    """What a configuration of `front` becomes in `after`. It forgets what cannot come any more."""
+    used, first = c.used, len(after.spent)
+    for k in range(c.first, c.last + (how == LEAVE)):
+        block = front.spent[k] if k < c.last else c.here.block
+        if block.plain < now:
+            used += 1
+        elif block.start > now:
+            after.spent.append(block)
+    since, begun = c.since if how == KEEP else now, now if how == LEAVE else c.begun
+    return Configuration(to, since, begun, used, first, len(after.spent))
+
+
+# Which configurations are superfluous.
+
+
+def _insert(new: Configuration, front: Front, now: int) -> None:
+    """Add a configuration unless it is superfluous, and drop those that it makes so."""
+    for c in front.all:
+        if _covers(c, new, front, now):
+            return
+    count = 0
+    for c in front.all:
+        if not _covers(new, c, front, now):
+            front.all[count] = c
+            count += 1
+    del front.all[count:]
+    front.all.append(new)
+
+
+def _covers(a: Configuration, b: Configuration, front: Front, now: int) -> bool:
+    """Whether b is superfluous beside a."""
+    block_a, block_b = a.here.block, b.here.block
+    used_a, used_b = a.used + (block_a.plain < now), b.used + (block_b.plain < now)
+    if used_a > used_b:
+        return False
+    for k in range(a.first, a.last):
+        if front.spent[k].first != block_b.first and not _is_spent(front.spent[k], b, front):
+            return False
+    if block_a.first == block_b.first:
+        if a.here.value == b.here.value:
+            return a.begun >= b.begun and a.since >= b.since
+        return a.begun >= b.begun and a.here.state == NEEDED and a.here.place < b.here.place
+    can_come = block_a.start > now and block_a.plain >= now and not _is_spent(block_a, b, front)
+    if can_come or block_a.end > now:
+        return False
+    can_follow = used_a < used_b if block_b.plain < now else not _is_spent(block_b, a, front)
+    if can_follow and block_b.start > now:
+        return True
+    is_refused = a.here.refused > now and a.here.called > a.since
+    return a.here.after < 0 and not is_refused and a.begun >= b.begun

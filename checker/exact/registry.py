@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
 from weaklink.checker.encode.tasks import Task
@@ -15,15 +15,14 @@ from weaklink.checker.exact import (
     unique_ids,
     versioned,
 )
-from weaklink.checker.exact.containers import Monitor, Rules
+from weaklink.checker.exact.containers import Monitor
+from weaklink.checker.exact.prefixes import First
 from weaklink.checker.model import Model
 from weaklink.checker.models.queue import FifoQueue, PriorityQueue, Stack
 
-QUEUE = Monitor(FifoQueue, Rules(queue.contradiction, queue.many))
-STACK = Monitor(Stack, Rules(stack.contradiction, stack.many))
-PRIORITY_QUEUE = Monitor(
-    PriorityQueue, Rules(priority_queue.contradiction, priority_queue.many, priority_queue.groups)
-)
+QUEUE = Monitor(FifoQueue, queue.contradiction)
+STACK = Monitor(Stack, stack.contradiction)
+PRIORITY_QUEUE = Monitor(PriorityQueue, priority_queue.contradiction)
 
 
 class Judge(Protocol):
@@ -33,9 +32,7 @@ class Judge(Protocol):
         """Whether it can decide these tasks; false at once for a model that it is not for."""
         ...
 
-    def first_violation(
-        self, model: Model, tasks: Sequence[Task]
-    ) -> Generator[None, None, int | None]:
+    def first_violation(self, model: Model, tasks: Sequence[Task]) -> First:
         """The rank of the return that ends the shortest prefix with a violation, or None where the
         key is linearizable; UNDECIDED where it needs a search after all. Yields now and then."""
         ...

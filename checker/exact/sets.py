@@ -8,19 +8,17 @@ of the whole set ties them together; where none is removed, reads of the whole s
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
+from weaklink.checker.exact.prefixes import ALL, First, first_of, first_wrong, returns
 from weaklink.checker.fewest import fewest
 from weaklink.checker.model import Model, tag
 from weaklink.checker.models.queue import Set, elements
-from weaklink.checker.search.common import halving
-
-GUESSES = 4  # at the first return at which something is wrong, before all are searched by halving
 
 
 class Violation(Struct, frozen=True):
@@ -51,43 +49,27 @@ def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     return len(added) == adds and not (is_read and is_removed)
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task]) -> First:
     """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
     every look at a prefix, or at an element."""
     if _is_whole(tasks):
-        end = yield from _first_of_whole(tasks)
-        return end
-    first: int | None = None
+        return (yield from first_of(partial(_violated, Levels(tasks)), returns(tasks)))
+    ends = []
     for ops in _by_element(tasks).values():
-        if kind_of(ops, FOREVER - 1) is None:
-            continue
-        yield
-        ends = [task.ret for task in ops if task.must]
-        rank = yield from halving(partial(kind_of, ops), ends)
-        first = rank if first is None else min(rank, first)
-    return first
+        if (end := (yield from first_wrong(partial(kind_of, ops), ops))) is not None:
+            ends.append(end)
+            yield
+    return min(ends, default=None)
 
 
-def _first_of_whole(tasks: Sequence[Task]) -> Generator[None, None, int | None]:
-    """The first return at which something is wrong with a set that only grows. What is wrong says
-    itself when it was complete: at the last return of its operations; mostly nothing was before."""
-    levels = Levels(tasks)
-    high = FOREVER - 1
-    bad = levels.wrong(high)
-    for _ in range(GUESSES):
-        if bad is None:
-            return None if high == FOREVER - 1 else high + 1
-        yield
-        guess = max([task.ret for task in bad.tasks if task.ret <= high])
-        if levels.wrong(guess) is None:
-            break
-        high = guess - 1
-        bad = levels.wrong(high)
+def _violated(levels: Levels, end: int) -> int | None:
+    """Judge a prefix of a set that only grows, for `first_of`. What is wrong is mostly complete at
+    the last return of its operations."""
+    bad = levels.wrong(end)
     if bad is None:
-        return high + 1
-    ends = [task.ret for task in tasks if task.ret <= high]
-    first = yield from halving(levels.wrong, ends)
-    return first
+        return None
+    guess = max(task.ret for task in bad.tasks if task.ret <= end)
+    return guess if guess == end or levels.wrong(guess) else end
 
 
 def _is_whole(tasks: Sequence[Task]) -> bool:
@@ -128,7 +110,7 @@ def _smallest(ops: list[Task], kind: str) -> list[Task]:
         return sorted(updates + answers, key=lambda task: task.call)
 
     asked = [task for task in ops if task.f == "contains" and task.must]
-    return beside(fewest(asked, lambda some: kind_of(beside(some), FOREVER - 1) == kind))
+    return beside(fewest(asked, lambda some: kind_of(beside(some), ALL) == kind))
 
 
 # Sets that only grow, and are read as a whole: elements added once, none removed.

@@ -1,4 +1,4 @@
-"""Stacks onto which no value is pushed twice, in O(n log n).
+"""Stacks onto which no value is pushed twice, without a search.
 
 Lives are those of lifetimes.py. A life with `leaving` before `inside` (never surely inside) can be
 left out: at any moment between the two the value can be pushed and popped at once, whatever else
@@ -19,8 +19,9 @@ there is. Of the others:
   stack is empty, which cannot be between s and f unless another is surely inside. So it is pushed
   before s, since the value that is surely inside from s on is pushed by then, and popped after f.
 
-What is left out never comes back, and clusters only fall apart. So: leave out all values that may
-wrap their cluster, part what is left, and so on, until nothing is left or a cluster is stuck.
+What is left out never comes back, and clusters only fall apart. So: find the first cluster, leave
+out the values that may wrap it, and so on, until nothing is left or a cluster is stuck. That takes
+O(n log n) if few operations overlap, since only pushes that are open at s may wrap.
 
 Source: after Lee and Mathur 2025 (values that can be left out), derived anew for ranks, unknown
 outcomes, empty answers and the drain.
@@ -28,65 +29,68 @@ outcomes, empty answers and the drain.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from bisect import bisect_left
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import Any
 
-from weaklink.checker.compiled import machine_code
-from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Empty, Life, chain
-
-if TYPE_CHECKING:
-    from weaklink.checker.exact.lifetime_columns import Lives
+from weaklink.checker.exact.lifetimes import ORDER, Contradiction, Empty, Life, chain, not_empty
 
 
 def contradiction(
     values: Sequence[Any], known: Sequence[Life], empties: Sequence[Empty]
 ) -> Contradiction | None:
-    """What contradicts what, or None: the rules as they stand, in quadratic time."""
-    todo = [[life for life in known if life.inside < life.leaving]]
-    while todo:
-        for cluster, low, high in clusters(todo.pop()):
-            left = [life for life in cluster if life.put > low or life.out < high]
-            if len(left) == len(cluster):
-                stuck = chain(cluster, low + 1, high - 1)
-                assert stuck is not None
-                return Contradiction(ORDER, stuck)
-            todo.append(left)
-    for empty in empties:
-        inside = chain(known, empty.call, empty.ret)
-        if inside is not None:
-            return Contradiction(EMPTY, inside, empty)
-    return None
+    """What contradicts what, or None."""
+    sure = sorted((life for life in known if life.inside < life.leaving), key=attrgetter("inside"))
+    insides = [life.inside for life in sure]
+    left = _Left([life.leaving for life in sure])
+    later = sorted(range(len(sure)), key=lambda i: -sure[i].put)
+    early: list[int] = []  # those that are left and may be pushed before s
+    for first, s in enumerate(insides):
+        while later and sure[later[-1]].put < s:
+            early.append(later.pop())
+        while first in left:
+            f, last = sure[first].leaving, first + 1
+            while (further := bisect_left(insides, f, last)) > last:
+                f, last = max(f, left.latest(last, further)), further
+            wrapping = [i for i in early if i < last and sure[i].out > f]
+            if not wrapping:
+                cluster = [sure[i] for i in range(first, last) if i in left]
+                return Contradiction(ORDER, chain(cluster, s + 1, f - 1))
+            for i in wrapping:
+                early.remove(i)
+                left.remove(i)
+    return not_empty(known, empties)
 
 
-def clusters(known: Sequence[Life]) -> Iterator[tuple[list[Life], int, int]]:
-    """The lives by cluster, with the stretch that each covers."""
-    cluster: list[Life] = []
-    high = -1
-    for life in sorted(known, key=lambda life: life.inside):
-        if cluster and life.inside > high:
-            yield cluster, cluster[0].inside, high
-            cluster = []
-        cluster.append(life)
-        high = max(high, life.leaving)
-    if cluster:
-        yield cluster, cluster[0].inside, high
+class _Left:
+    """The lives that are left, by place, and when they are leaving. It is a tree in which each
+    node n has the greater of nodes 2n and 2n + 1, and a life that is left out has -1."""
 
+    def __init__(self, leaving: list[int]) -> None:
+        self._size = len(leaving)
+        tree = self._tree = [-1] * self._size + leaving
+        for node in reversed(range(1, self._size)):
+            tree[node] = max(tree[2 * node], tree[2 * node + 1])
 
-def many(known: Lives, empties: Any, end: int) -> Contradiction | None:
-    """The quick twin of `contradiction`, for many lives: in columns, by a kernel."""
-    import numpy as np
+    def __contains__(self, place: int) -> bool:
+        return self._tree[self._size + place] >= 0
 
-    from weaklink.checker.exact.lifetime_columns import chain_of, covered
-    from weaklink.checker.kernels.monitor import stuck
+    def remove(self, place: int) -> None:
+        """Leave a life out."""
+        tree, node, latest = self._tree, self._size + place, -1
+        while node and tree[node] != latest:
+            tree[node] = latest
+            latest, node = max(latest, tree[node ^ 1]), node // 2
 
-    sure = known.only(known.inside < known.leaving)
-    by_leaving = np.argsort(sure.leaving, kind="stable")
-    left = np.ones(len(sure.value), np.bool_)
-    low, high = machine_code(stuck)(
-        sure.put, sure.inside, sure.leaving, sure.out, by_leaving, end + 1, left
-    )
-    if low >= 0:
-        sure = sure.only(left)
-        return Contradiction(ORDER, [sure.at(i) for i in chain_of(sure, low + 1, high - 1)])
-    covering = covered(known, empties)
-    return None if covering is None else Contradiction(EMPTY, *covering)
+    def latest(self, first: int, last: int) -> int:
+        """When the last is leaving of those from place `first` to before `last`."""
+        tree, latest = self._tree, -1
+        first, last = first + self._size, last + self._size
+        while first < last:
+            if first % 2 and tree[first] > latest:
+                latest = tree[first]
+            if last % 2 and tree[last - 1] > latest:
+                latest = tree[last - 1]
+            first, last = (first + 1) // 2, last // 2
+        return latest

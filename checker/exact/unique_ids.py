@@ -8,11 +8,12 @@ the second id is not known to have been given out: its operation may not have ha
 
 from __future__ import annotations
 
-from collections.abc import Generator, Hashable, Sequence
+from collections.abc import Hashable, Sequence
 
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import Task
+from weaklink.checker.exact.prefixes import First
 from weaklink.checker.model import Model, tag
 from weaklink.checker.models.number import UniqueIds
 
@@ -30,7 +31,7 @@ def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     return type(model) is UniqueIds
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task]) -> First:
     """The rank of the first return of an id that had been given out, or None. Never yields."""
     duplicate = twice(tasks)
     return None if duplicate is None else duplicate.second.ret

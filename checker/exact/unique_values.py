@@ -1,48 +1,24 @@
-"""Registers in which no value is written twice: decided without a search, in O(n log n).
+"""Registers in which no value is written twice: whether there is an order, and why not.
 
-Each value has one writer, so every read says which write it saw. A plain write, and the
-compare-and-sets that followed it one from the other, form a *block*: a compare-and-set comes right
-after the value it compared with, so nothing comes between the operations of a block, and blocks can
-be put in order as a whole. Source: Gibbons and Korach 1997 (reads and writes, zones); the chains of
-compare-and-sets and unknown outcomes are ours.
-
-1 Needed   are the operations that took effect, and the writers of every value that was read or
-           compared with. No writer: *phantom*. Other unknown operations may be left out.
-2 Chains   two needed compare-and-sets of one old value: *double cas*. One in no block: *cas cycle*.
-3 Inside   along a block's chain, no operation may have returned before one that comes earlier in
-           the chain was called: *order inside a block*.
-4 Between  f is a block's least return, s its greatest call. Block A comes before block B in real
-           time exactly if f(A) < s(B). A cycle of blocks exists exactly if two blocks are each
-           before the other: the block with the least f on a cycle is before every other on it, also
-           before its predecessor. With f < s a block is a forward zone [f, s], else a backward zone
-           [s, f]: two blocks are each before the other exactly if two forward zones overlap, or a
-           backward zone lies inside a forward one. If none do, order the blocks by real time.
+The rules are in blocks.py, and for refusals that do not say what they saw in refused_cas.py. This
+file asks them about prefixes, and finds the operations that contradict one another.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Generator, Iterable, Sequence
-from itertools import pairwise
-from typing import Protocol
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.compiled import may_pay, pays
-from weaklink.checker.encode.tasks import (
-    CAS,
-    FOREVER,
-    NEVER,
-    NOTHING,
-    READ,
-    REFUSED,
-    WRITE,
-    Task,
-    until,
-)
-from weaklink.checker.encode.values import INITIAL, Values, prepare
-from weaklink.checker.exact.refused_cas import Block, Epoch, Lives, Refusal, place
+from weaklink.checker.encode.arrays import Speed, as_list
+from weaklink.checker.encode.tasks import CAS, FOREVER, READ, REFUSED, WRITE, Task, until
+from weaklink.checker.encode.values import INITIAL, Columns, Values, prepare
+from weaklink.checker.exact import blocks, refused_cas
+from weaklink.checker.exact.blocks import NEEDED, UNNEEDED, UNWRITTEN, Blocks, Fault
+from weaklink.checker.exact.prefixes import ALL, UNDECIDED, First, first_of
 
 PHANTOM = "phantom"
 IMPOSSIBLE = "impossible refusal"
@@ -52,11 +28,8 @@ INSIDE = "order inside a block"
 BETWEEN = "order between blocks"
 KEPT = "refused though its value was there"
 
-UNDECIDED = -1  # where `first_violation` found nothing, but could not place all that was refused
-
-FEW = 100  # tasks, for which Python is sooner done than NumPy
-WORK = 13  # microseconds that Python takes for a task
-SPARSE = 8  # ranks for each task at most that the kernel has room for
+WORK = 2  # microseconds that Python takes to judge a task
+MOST_REFUSALS = 50  # refusals for which all other blocks are looked at
 
 
 class Violation(Struct, frozen=True):
@@ -75,501 +48,231 @@ class Violation(Struct, frozen=True):
     proof: tuple[int, ...] = ()
 
 
-class Prefixes(Protocol):
-    """Judges prefixes of one key."""
-
-    @property
-    def ends(self) -> Sequence[int]:
-        """The ranks of the returns, in order."""
-        ...
-
-    def violated(self, end: int) -> int | None:
-        """A rank, at most `end`, up to which there is no order; FOREVER where the prefix up to
-        `end` has one, None where that is not known."""
-        ...
-
-
-def first_violation(values: Values) -> Generator[None, None, int | None]:
+def first_violation(values: Values) -> First:
     """The rank of the return that ends the shortest prefix with a violation, or None; UNDECIDED
     where what was refused can be placed in too many ways. Yields after every look at a prefix."""
-    prefixes = _prefixes(values)
-    end = yield from first_of(prefixes)
-    if end == UNDECIDED and isinstance(prefixes, PlainPrefixes) and _is_dense(values):
-        end = yield from first_of(_by_kernel(values))  # which knows one rule more
-    return end
-
-
-def first_of(prefixes: Prefixes) -> Generator[None, None, int | None]:
-    """The rank of the return that ends the shortest prefix with a violation, None, or UNDECIDED.
-    Cutting a history short never makes it invalid, so the prefixes can be searched by halving.
-    Where one is violated earlier than was asked, that is about where the first one is: the search
-    goes back from there, by steps that double."""
-    asked = FOREVER - 1
-    end = prefixes.violated(asked)
-    if end == FOREVER:
-        return None
-    ends = prefixes.ends
-    low, middle, high = 0, 0, len(ends) - 1
-    step = 0  # none: halve
-    while end is not None:
-        if end == FOREVER:
-            low, step = middle + 1, 0
-        else:
-            high, step = min(high, bisect_left(ends, end)), 2 * step or int(end < asked)
-        if low == high:
-            return int(ends[high])
-        yield
-        middle = (low + high) // 2
-        if step:
-            middle = max(middle, high - step)
-        asked = int(ends[middle])
-        end = prefixes.violated(asked)
-    return UNDECIDED
-
-
-def _prefixes(values: Values) -> Prefixes:
-    """By the kernel, where it is sooner done: it has to be loaded once, which takes longer than
-    Python takes for thousands of tasks."""
-    size = len(values.tasks)
-    if size >= FEW and may_pay(WORK * size):
-        from weaklink.checker.kernels.unique import judge
-
-        if pays(judge, WORK * size) and _is_dense(values):
-            return _by_kernel(values)
-    return PlainPrefixes(values)
-
-
-def _is_dense(values: Values) -> bool:
-    tasks = values.tasks
-    if not len(tasks):
-        return False
-    return int((values.calls if tasks.is_listed() else tasks.call)[-1]) <= SPARSE * len(tasks)
-
-
-def _by_kernel(values: Values) -> Prefixes:
-    from weaklink.checker.kernels.refused import KernelPrefixes
-
-    return KernelPrefixes(values)
-
-
-class PlainPrefixes:
-    """Prefixes judged here, which is the slow twin of the kernel."""
-
-    def __init__(self, values: Values) -> None:
-        self._values = values
-        self.ends = sorted(ret for ret in values.rets if ret != FOREVER)
-
-    def violated(self, end: int) -> int | None:
-        """See Prefixes."""
-        judge = Judge(self._values, end)
-        if judge.judge() is not None:
-            return end
-        if not self._values.refused:
-            return FOREVER
-        stuck = place(judge.lives())
-        if stuck is None:
-            return None
-        return FOREVER if stuck < 0 else end
+    return first_of(partial(_violated, values), values.ranks)
 
 
 def violation(values: Values, end: int) -> Violation | None:
     """Why the prefix up to rank `end` has no order, with as few operations as can be; None where it
     has one, or where there is only the search to say that refusals cannot be placed."""
-    judge = Judge(values, end)
-    contradiction = judge.judge()
+    prefix = _Prefix(values, end)
+    contradiction = prefix.violation()
     if contradiction is None and values.refused:
-        contradiction = misplaced_refusal(judge, values)
+        contradiction = prefix.misplaced_refusal()
     return None if contradiction is None else minimize(values, contradiction, end)
 
 
-class _Block:
-    """A plain write (or the initial value) and the compare-and-sets that follow from it."""
+def _judged(values: Values, end: int) -> tuple[Columns, int, Blocks, Fault]:
+    """Judge a prefix: the tasks, the end in their ranks, the blocks, and what is wrong."""
+    speed = Speed(blocks.judge, WORK * len(values.tasks))
+    columns = values.call, values.ret, values.kind, values.old, values.new
+    tasks = Columns(*map(speed.of, columns))
+    found = Blocks(*map(speed.empty, blocks.sizes(values.count, len(values.ranks))))
+    last = bisect_right(values.ranks, end) - 1
+    return tasks, last, found, speed.run(blocks.judge, tasks, last, found)
 
-    __slots__ = ("early", "f", "late", "s")
 
-    def __init__(self) -> None:
-        self.f, self.early = FOREVER, -1  # least return, and whose it is
-        self.s, self.late = -1, -1  # greatest call, and whose it is
+def _violated(values: Values, end: int) -> int | None:
+    """Judge a prefix for `first_of`."""
+    tasks, last, found, (kind, seen, _, _) = _judged(values, end)
+    if kind != blocks.FINE:
+        return values.ranks[seen] if seen < last else end
+    outcome = refused_cas.place(tasks, last, found) if values.refused else refused_cas.PLACED
+    return {refused_cas.PLACED: None, refused_cas.STUCK: end}.get(outcome, UNDECIDED)
 
 
-class Judge:
-    """The prefix of a key up to rank `end`. What returned later may not have happened, and its
-    calls count only if they were made by then."""
+class _Prefix:
+    """A prefix that was judged, and the operations behind what is wrong with it. Tasks are places
+    in Values.tasks, -1 for none, and `_rets` has FOREVER for what had not returned."""
 
     def __init__(self, values: Values, end: int) -> None:
-        self.values = values
-        self.calls = values.calls
-        self.known = bisect_right(self.calls, end)
-        self.rets = [ret if ret <= end else FOREVER for ret in values.rets[: self.known]]
-        self.writer = [-1] * values.count  # by value; nobody writes the initial one
-        for i in range(self.known):
-            if values.new[i] >= 0:
-                self.writer[values.new[i]] = i
-        self.needed = [False] * self.known
-        self._by = [-1] * self.known  # who needs a task that has no answer
-        self.readers: dict[int, list[int]] = {}
-        self.next = [-1] * values.count
+        tasks, last, found, self._fault = _judged(values, end)
+        known = bisect_right(tasks.call, last)
+        self._calls, rets, self._kind, self._old, self._new = (as_list(it[:known]) for it in tasks)
+        self._rets = [ret if ret <= last else FOREVER for ret in rets]
+        self._blocks = Blocks(*map(as_list, found))
+        self._writer = self._blocks.writer
 
-    def judge(self) -> Violation | None:
-        """The first thing that is wrong, in the order of the module's four parts."""
-        violation = self._need() or self._link()
-        if violation:
-            return violation
-        blocks: list[_Block] = []
-        reached = 0
-        for value in self.starts():
-            bad, length, block = self._walk(value)
-            if bad:
-                return bad
-            reached += length
-            blocks.append(block)
-        if reached < self._chained:
-            return self._cycle()
-        return self._between(blocks)
+    def violation(self) -> Violation | None:
+        """What the rules of blocks.py found wrong."""
+        kind, _, a, b = self._fault
+        if kind == blocks.IMPOSSIBLE:
+            return Violation(IMPOSSIBLE, (a,))
+        if kind == blocks.PHANTOM:
+            path = [a]
+            while (writer := self._writer[self._old[path[-1]]]) >= 0:
+                path.append(writer)
+            return Violation(PHANTOM, tuple(path))
+        if kind == blocks.DOUBLE_CAS:
+            tasks = [i for i in (self._writer[self._old[a]], a, b) if i >= 0]
+            return Violation(DOUBLE_CAS, tuple(tasks), proof=self._proof(a, b))
+        if kind == blocks.INSIDE:
+            return self._inside(a)
+        if kind == blocks.BETWEEN:
+            return self._clash(self._called_at(a), self._called_at(b))
+        return self._cycle() if kind == blocks.CAS_CYCLE else None
 
-    def lives(self) -> Lives:
-        """What is left to do where some refusals do not say what they saw; after `judge`."""
-        v = self.values
-        lives = Lives({}, {}, {}, [])
-        for i in range(self.known):
-            if v.kind[i] == REFUSED and self.rets[i] != FOREVER:
-                lives.refusals.append(Refusal(self.calls[i], self.rets[i], v.old[i]))
-            elif v.kind[i] == CAS and not self.needed[i]:
-                lives.tails.setdefault(v.old[i], []).append(v.new[i])
-        starts = [v.new[i] for i in range(self.known) if v.kind[i] == WRITE]
-        for first in (INITIAL, *starts):
-            last = self._live(lives, first)
-            self._live_on(lives, last, first)
-        return lives
+    def _called_at(self, rank: int) -> int:
+        return bisect_left(self._calls, rank)
 
-    def _live(self, lives: Lives, first: int) -> int:
-        """Add a block and the epochs of its chain; its last value."""
-        value, place, before, latest = first, 0, -1, FOREVER
-        while True:
-            epoch = self._epoch(value, first, place, before)
-            lives.epochs[value] = epoch
-            before, latest = max(before, epoch.earliest), min(latest, epoch.latest)
-            if epoch.after < 0:
-                lives.blocks[first] = Block(latest, before)
-                return value
-            value, place = epoch.after, place + 1
+    def _returning_at(self, rank: int) -> int:
+        return self._rets.index(rank) if rank >= 0 else -1
 
-    def _epoch(self, value: int, first: int, place: int, before: int) -> Epoch:
-        writer, ops = self.writer[value], self.operations(value)
-        call = self.calls[writer] if writer >= 0 else -1
-        latest = min((self.rets[i] for i in ops), default=FOREVER) if writer >= 0 else -1
-        earliest = max((self.calls[i] for i in ops), default=-1)
-        after = self.next[value]
-        after = self.values.new[after] if after >= 0 else -1
-        sure = writer < 0 or self.needed[writer]
-        return Epoch(call, latest, earliest, first, place, after, before, sure)
+    def _value(self, i: int) -> int:
+        """The value that a task belongs to: what it read, or what it wrote."""
+        return self._new[i] if self._new[i] >= 0 else self._old[i]
 
-    def operations(self, value: int) -> list[int]:
-        """What wrote and read a value."""
-        writer = self.writer[value]
-        return [*([writer] if writer >= 0 else []), *self.readers.get(value, ())]
+    def _own_writer(self, i: int) -> int:
+        """The writer of the value that a task belongs to."""
+        return self._writer[self._value(i)] if i >= 0 else -1
 
-    def _live_on(self, lives: Lives, value: int, first: int) -> None:
-        """Add the epochs of compare-and-sets that nobody has to have seen after a chain's last
-        value, each before those that may follow it."""
-        before = lives.blocks[first].earliest
-        todo = list(lives.tails.get(value, ()))
-        while todo:
-            value = todo.pop()
-            call = self.calls[self.writer[value]]
-            lives.epochs[value] = Epoch(call, FOREVER, call, first, FOREVER, -1, before, False)
-            todo += lives.tails.get(value, ())
+    def _chain(self, value: int) -> Iterator[int]:
+        """A value and those that follow it."""
+        while value >= 0:
+            yield value
+            value = self._blocks.after[value]
 
-    def _need(self) -> Violation | None:
-        v, rets = self.values, self.rets
-        for i in range(self.known):
-            if rets[i] == FOREVER:
-                continue
-            if v.kind[i] == NEVER:
-                return Violation(IMPOSSIBLE, (i,))
-            if v.kind[i] in (REFUSED, NOTHING):
-                continue
-            if v.kind[i] == READ:
-                self.readers.setdefault(v.old[i], []).append(i)
-            self.needed[i] = True
-            bad = self._want(v.old[i], i) if v.kind[i] != WRITE else None
-            if bad:
-                return bad
-        return None
+    def _path(self, value: int, last: int) -> list[int]:
+        """The compare-and-sets that lead from one value to another of its chain, if any do."""
+        writers = []
+        for later in self._chain(value):
+            writers.append(self._writer[later])
+            if later == last:
+                return writers[1:]
+        return []
 
-    def _want(self, value: int, by: int) -> Violation | None:
-        """Mark the writers that a value needs; a compare-and-set needs its old value's too."""
-        v, path = self.values, [by]
-        while value != INITIAL:
-            w = self.writer[value]
-            if w < 0:
-                return Violation(PHANTOM, tuple(path))
-            if self.needed[w]:
-                return None
-            self.needed[w], self._by[w] = True, path[-1]
-            if v.kind[w] == WRITE:
-                return None
-            path.append(w)
-            value = v.old[w]
-        return None
-
-    def proof(self, *unsure: int) -> tuple[int, ...]:
+    def _proof(self, *unsure: int) -> tuple[int, ...]:
         """Why tasks took effect that may have no answer: who saw that, and who saw that one."""
         witnesses: dict[int, None] = {}
         for i in unsure:
-            while self.rets[i] == FOREVER:
-                i = self._by[i]
+            while self._rets[i] == FOREVER:
+                i = self._blocks.by[self._new[i]]
                 witnesses[i] = None
         return tuple(i for i in witnesses if i not in unsure)
 
     def _proofs(self, core: Iterable[int]) -> tuple[int, ...]:
-        return self.proof(*[i for i in core if self.rets[i] == FOREVER])
+        return self._proof(*[i for i in core if self._rets[i] == FOREVER])
 
-    def _link(self) -> Violation | None:
-        v = self.values
-        self._chained = 0
-        for i in range(self.known):
-            if v.kind[i] != CAS or not self.needed[i]:
-                continue
-            self._chained += 1
-            other = self.next[v.old[i]]
-            if other >= 0:
-                writer = self.writer[v.old[i]]
-                tasks = (*([writer] if writer >= 0 else []), other, i)
-                return Violation(DOUBLE_CAS, tasks, proof=self.proof(other, i))
-            self.next[v.old[i]] = i
-        return None
-
-    def starts(self) -> list[int]:
-        """The values that begin a block."""
-        v = self.values
-        return [INITIAL] + [
-            v.new[i] for i in range(self.known) if v.kind[i] == WRITE and self.needed[i]
-        ]
-
-    def _walk(self, value: int) -> tuple[Violation | None, int, _Block]:
-        """Go along one block: is it in order inside, how many compare-and-sets has it, its zone."""
-        rets = self.rets
-        block = _Block()
-        if value == INITIAL:
-            block.f = -1
-        length = 0
-        writer = self.writer[value]
-        while True:
-            if writer >= 0:
-                if rets[writer] < block.s:
-                    return self._inside(block.late, writer), length, block
-                self._take(block, writer)
-            before = block.s, block.late
-            for i in self.readers.get(value, ()):
-                if rets[i] < before[0]:
-                    return self._inside(before[1], i), length, block
-                self._take(block, i)
-            writer = self.next[value]
-            if writer < 0:
-                return None, length, block
-            length += 1
-            value = self.values.new[writer]
-
-    def _take(self, block: _Block, i: int) -> None:
-        if self.rets[i] < block.f:
-            block.f, block.early = self.rets[i], i
-        if self.calls[i] > block.s:
-            block.s, block.late = self.calls[i], i
-
-    def _value(self, i: int) -> int:
-        """The value that a task belongs to: what it read, or what it wrote."""
-        return self.values.new[i] if self.values.new[i] >= 0 else self.values.old[i]
-
-    def _chain(self, i: int, j: int) -> list[int]:
-        """The writers from task i's value to task j's, which comes later in the same chain."""
-        value, last = self._value(i), self._value(j)
-        writers = [self.writer[value]] if value != INITIAL else []
-        while value != last:
-            writer = self.next[value]
-            writers.append(writer)
-            value = self.values.new[writer]
-        return writers
-
-    def _inside(self, earlier: int, later: int) -> Violation:
-        """`later` comes after `earlier` in a chain, but returned before that was called."""
-        core = dict.fromkeys([*self._chain(earlier, later), earlier, later])
+    def _inside(self, value: int) -> Violation:
+        """The writer or a reader of a value returned before something earlier in its chain was
+        called."""
+        later, call = self._writer[value], self._blocks.before[value]
+        if self._rets[later] > call:
+            call = max(call, self._calls[later])
+            reads = (i for i, kind in enumerate(self._kind) if kind == READ)
+            later = next(i for i in reads if self._old[i] == value and self._rets[i] < call)
+        earlier = self._called_at(call)
+        chain = self._own_writer(earlier), *self._path(self._value(earlier), value)
+        core = dict.fromkeys(i for i in (*chain, earlier, later) if i >= 0)
         return Violation(INSIDE, tuple(core), (later, earlier), proof=self._proofs(core))
 
     def _cycle(self) -> Violation:
         """A compare-and-set that is in no block follows from itself."""
-        v = self.values
-        inside: set[int] = set()
-        for value in self.starts():
-            while (writer := self.next[value]) >= 0:
-                inside.add(writer)
-                value = v.new[writer]
-        i = next(
-            i for i in range(self.known) if v.kind[i] == CAS and self.needed[i] and i not in inside
-        )
-        path: list[int] = []
+        state, block = self._blocks.state, self._blocks.block
+        value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
+        i, path = self._writer[value], []
         while i not in path:
             path.append(i)
-            i = self.writer[v.old[i]]
+            i = self._writer[self._old[i]]
         cycle = path[path.index(i) :][::-1]
-        sure = any(self.rets[j] != FOREVER for j in cycle)
-        return Violation(CAS_CYCLE, tuple(cycle), proof=() if sure else self._outside(cycle))
+        if any(self._rets[j] != FOREVER for j in cycle):
+            return Violation(CAS_CYCLE, tuple(cycle))
+        by = next(by for j in cycle if (by := self._blocks.by[self._new[j]]) not in cycle)
+        return Violation(CAS_CYCLE, tuple(cycle), proof=(by, *self._proof(by)))
 
-    def _outside(self, cycle: Sequence[int]) -> tuple[int, ...]:
-        """Who saw a value of a cycle of which nothing has an answer."""
-        proofs = []
-        for i in cycle:
-            by = self._by[i]
-            if by not in cycle:
-                proofs.append((by, *self.proof(by)))
-        return proofs[0]
-
-    def _between(self, blocks: Sequence[_Block]) -> Violation | None:
-        forward = sorted((b for b in blocks if b.f < b.s), key=lambda b: b.f)
-        for a, b in pairwise(forward):
-            if b.f < a.s:
-                return self._clash(a, b)
-        starts = [b.f for b in forward]
-        for b in blocks:
-            if b.f >= b.s:
-                place = bisect_left(starts, b.s) - 1
-                if place >= 0 and b.f < forward[place].s:
-                    return self._clash(forward[place], b)
-        return None
-
-    def _clash(self, a: _Block, b: _Block) -> Violation:
-        """Two blocks, each before the other in real time."""
-        first = self._plainest(a.early, b.late)
-        second = self._plainest(b.early, a.late)
+    def _clash(self, late_a: int, late_b: int) -> Violation:
+        """Two blocks, each before the other in real time. These tasks are their last calls."""
+        early_a, early_b = (
+            self._returning_at(self._blocks.start[self._blocks.block[self._value(late)]])
+            for late in (late_a, late_b)
+        )
+        first, second = self._plainest(early_a, late_b), self._plainest(early_b, late_a)
         core: dict[int, None] = {}
         for i, j in ((first[0], second[1]), (second[0], first[1])):
             ends = [x for x in (i, j) if x >= 0]
-            core.update((w, None) for x in ends if (w := self._own_writer(x)) >= 0)
-            core.update(dict.fromkeys(ends))
-            core.update(dict.fromkeys(self._joined(ends)))
+            one, other = self._value(ends[0]), self._value(ends[-1])
+            joined = self._path(one, other) or self._path(other, one)
+            core |= {x: None for x in (*map(self._own_writer, ends), *ends, *joined) if x >= 0}
         return Violation(BETWEEN, tuple(core), first, second, self._proofs(core))
-
-    def _own_writer(self, i: int) -> int:
-        """The writer of the value that a task belongs to, or -1."""
-        return self.writer[self._value(i)] if i >= 0 else -1
 
     def _plainest(self, early: int, late: int) -> tuple[int, int]:
         """A pair in real time from one block to another: the writers themselves if that is one,
         since a reader would be one operation more to explain."""
         for a in (self._own_writer(early), early):
             for b in (self._own_writer(late), late):
-                if a >= 0 and b >= 0 and self.rets[a] < self.calls[b]:
+                if a >= 0 and b >= 0 and self._rets[a] < self._calls[b]:
                     return a, b
         return early, late
 
-    def _joined(self, ends: Sequence[int]) -> list[int]:
-        """The compare-and-sets between the values of two tasks of one block."""
-        if len(ends) < 2 or self._value(ends[0]) == self._value(ends[1]):
-            return []
-        first, second = self._value(ends[0]), self._value(ends[1])
-        return self.path(first, second) or self.path(second, first)
+    def misplaced_refusal(self) -> Violation | None:
+        """A refusal whose value was certainly there all the time, where nothing else is wrong.
 
-    def path(self, value: int, last: int) -> list[int]:
-        """The compare-and-sets that lead from one value to another of its chain; none where they do
-        not."""
-        writers = []
-        while value != last and self.next[value] >= 0:
-            writers.append(self.next[value])
-            value = self.values.new[writers[-1]]
-        return writers if value == last else []
+        The value had to be there before the refusal was called, since an operation of it, or of a
+        later value of its chain, had returned by then. And it was still there when the refusal
+        returned: an operation of it or of an earlier value, or the next of the chain, was called
+        only after that; or nothing at all could come in between. Where neither holds, refusals
+        exclude one another, which only the search of refused_cas.py can say.
+        """
+        calls, rets, old = self._calls, self._rets, self._old
+        refused = [
+            i
+            for i, kind in enumerate(self._kind)
+            if kind == REFUSED and rets[i] != FOREVER and self._blocks.state[old[i]] != UNWRITTEN
+        ]
+        refused.sort(key=lambda i: -rets[i])
+        come = self._come()
+        for i in refused:
+            if come.get(old[i], FOREVER) < calls[i] and rets[i] < self._stays(old[i]):
+                return self._kept(i, come[old[i]], self._called_at(self._stays(old[i])))
+        for i in refused[:MOST_REFUSALS]:
+            if come.get(old[i], FOREVER) < calls[i] and self._is_last(old[i], rets[i]):
+                return self._kept(i, come[old[i]], None)
+        return None
 
+    def _come(self) -> dict[int, int]:
+        """By when each needed value has come, for certain."""
+        come, firsts = {}, self._blocks.firsts
+        for first in firsts[: firsts.index(-1)]:
+            rank = FOREVER
+            for value in reversed(list(self._chain(first))):
+                rank = come[value] = min(rank, self._blocks.latest[value])
+        return come
 
-# Refused compare-and-sets whose value was certainly there all the time: the plain reasons.
-#
-# The value had to be there before the refusal was called, since an operation of its epoch, or of a
-# later one of its chain, had returned by then. And it was still there when the refusal returned,
-# since an operation of its epoch or an earlier one of the chain, or the next of the chain, was
-# called only after that; or since nothing at all could come in between: each other block comes
-# before its own in real time, or was called after that. Where neither holds, refusals exclude one
-# another, which only the search of checker/exact/refused_cas.py can say.
+    def _stays(self, value: int) -> int:
+        """Until when a needed value stays, for certain."""
+        found, after = self._blocks, self._blocks.after[value]
+        replaced = self._calls[self._writer[after]] if after >= 0 else -1
+        return max(found.before[value], found.earliest[value], replaced)
 
-MOST_REFUSALS = 50  # refusals for which all other blocks are looked at
+    def _is_last(self, value: int, ret: int) -> bool:
+        """Whether nothing could come after a value and before rank `ret`: each other block comes
+        before its own in real time, or was called later."""
+        found, own = self._blocks, self._blocks.block[value]
+        for i in range(bisect_left(self._calls, ret)):
+            new = self._new[i]
+            if self._kind[i] == CAS and self._old[i] == value:
+                return False
+            is_other = self._kind[i] == WRITE and new != own
+            if is_other and (found.state[new] == UNNEEDED or found.start[new] > found.end[own]):
+                return False
+        return found.after[value] < 0  # type: ignore[no-any-return]
 
-Bound = tuple[int, int]  # a rank, and the operation that it is of (-1: none)
-
-
-def misplaced_refusal(judge: Judge, values: Values) -> Violation | None:
-    """A refusal that cannot be placed for a plain reason, or None; after `judge.judge()` has found
-    nothing."""
-    lives = judge.lives()
-    refused = [
-        i
-        for i in range(judge.known)
-        if values.kind[i] == REFUSED and judge.rets[i] != FOREVER and values.old[i] in lives.epochs
-    ]
-    refused.sort(key=lambda i: -judge.rets[i])
-    begins, ends = _bounds(judge, lives)
-    for i in refused:
-        early, late = begins.get(values.old[i]), ends.get(values.old[i])
-        if early and late and early[0] < judge.calls[i] and judge.rets[i] < late[0]:
-            return _kept_violation(judge, values, i, early[1], late[1])
-    for i in refused[:MOST_REFUSALS]:
-        early = begins.get(values.old[i])
-        if early and early[0] < judge.calls[i] and _is_last(judge, lives, values.old[i], i):
-            return _kept_violation(judge, values, i, early[1], None)
-    return None
-
-
-def _bounds(judge: Judge, lives: Lives) -> tuple[dict[int, Bound], dict[int, Bound]]:
-    """By when each value is there, and until when it stays, for certain; and why."""
-    begins: dict[int, Bound] = {}
-    ends: dict[int, Bound] = {}
-    for first in judge.starts():
-        chain = [first]
-        while judge.next[chain[-1]] >= 0:
-            chain.append(judge.values.new[judge.next[chain[-1]]])
-        late: Bound = (-1, -1)
-        for value in chain:
-            late = max([late, *((judge.calls[i], i) for i in judge.operations(value))])
-            after = judge.next[value]
-            ends[value] = max(late, (judge.calls[after], after)) if after >= 0 else late
-        early: Bound = (FOREVER, -1)
-        for value in reversed(chain):
-            early = min([early, *((judge.rets[i], i) for i in judge.operations(value))])
-            begins[value] = early if value != INITIAL else (-1, -1)
-    return begins, ends
-
-
-def _is_last(judge: Judge, lives: Lives, value: int, refused: int) -> bool:
-    """Whether nothing could come after a value and before a refusal returned."""
-    epoch, ret = lives.epochs[value], judge.rets[refused]
-    if epoch.after >= 0 or any(lives.epochs[x].call < ret for x in lives.tails.get(value, ())):
-        return False
-    own = lives.blocks[epoch.block]
-    return all(
-        b == epoch.block or lives.epochs[b].call > ret or block.latest < own.earliest
-        for b, block in lives.blocks.items()
-    )
-
-
-def _kept_violation(
-    judge: Judge, values: Values, refused: int, early: int, late: int | None
-) -> Violation:
-    old = values.old[refused]
-    writer = judge.writer[old]
-    if writer >= 0 and judge.rets[writer] < judge.calls[refused]:
-        early = writer  # the plainest reason
-    core: dict[int, None] = {}
-    for i in (early, late):
-        if i is None or i < 0:
-            continue
-        value = values.new[i] if values.new[i] >= 0 else values.old[i]
-        if value != INITIAL:
-            core[judge.writer[value]] = None
-        core.update(dict.fromkeys(judge.path(value, old)))
-        core.update(dict.fromkeys(judge.path(old, value)))
-        core[i] = None
-    if writer >= 0:
-        core[writer] = None
-    core[refused] = None
-    unsure = [i for i in core if i != refused and judge.rets[i] == FOREVER]
-    second = None if late is None else (refused, late)
-    return Violation(KEPT, tuple(core), (early, refused), second, judge.proof(*unsure))
+    def _kept(self, refused: int, come: int, late: int | None) -> Violation:
+        """A refusal whose value had come by that rank, and stayed until the call of `late`."""
+        old, early = self._old[refused], self._returning_at(come)
+        writer = self._writer[old]
+        if writer >= 0 and self._rets[writer] < self._calls[refused]:
+            early = writer  # the plainest reason
+        tasks: list[int] = []
+        for i in (early, late):
+            if i is not None and i >= 0:
+                value = self._value(i)
+                tasks += self._writer[value], *self._path(value, old), *self._path(old, value), i
+        core = dict.fromkeys(i for i in (*tasks, writer, refused) if i >= 0)
+        second = None if late is None else (refused, late)
+        return Violation(KEPT, tuple(core), (early, refused), second, self._proofs(core))
 
 
 # The fewest operations that contradict one another, and how to judge them alone.
@@ -690,10 +393,10 @@ def _judge_alone(
     part = prepare(values.model, standalone(values, violation, end, places))
     if part is None:
         return None
-    judge = Judge(part, FOREVER - 1)
-    again = judge.judge()
+    prefix = _Prefix(part, ALL)
+    again = prefix.violation()
     if again is None and violation.kind == KEPT:
-        again = misplaced_refusal(judge, part)
+        again = prefix.misplaced_refusal()
     if again is None or again.kind != violation.kind or not _is_forced(again):
         return None
 

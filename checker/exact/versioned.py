@@ -27,7 +27,7 @@ some and no beginnings are found, this is UNDECIDED.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -35,7 +35,7 @@ from msgspec import Struct
 from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import DOUBLED, PHANTOM, Chain, ordered
-from weaklink.checker.exact.unique_values import UNDECIDED, first_of
+from weaklink.checker.exact.prefixes import UNDECIDED, First, first_of, returns
 from weaklink.checker.fewest import fewest
 from weaklink.checker.model import UNKNOWN, Model, same, tag
 from weaklink.checker.models.register import VersionedRegister, is_pair, version_in
@@ -66,24 +66,15 @@ def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     return all(version_in(t.result) is not None for t in tasks if t.must and t.f == "write")
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> Generator[None, None, int | None]:
+def first_violation(model: Model, tasks: Sequence[Task]) -> First:
     """The rank of the return that ends the shortest prefix with a violation, or None; UNDECIDED:
     see the module. Yields after every look at a prefix."""
-    end = yield from first_of(_Prefixes(model, tasks))
-    return end
 
+    def violated(end: int) -> int | None:
+        verdict = judge(model, tasks, end)
+        return verdict if verdict is None or isinstance(verdict, int) else end
 
-class _Prefixes:
-    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
-        self._model, self._tasks = model, tasks
-        self.ends = sorted(task.ret for task in tasks if task.must)
-
-    def violated(self, end: int) -> int | None:
-        """See checker.exact.unique_values.Prefixes."""
-        verdict = judge(self._model, self._tasks, end)
-        if verdict == UNDECIDED:
-            return None
-        return FOREVER if verdict is None else end
+    return first_of(violated, returns(tasks))
 
 
 def violation(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
@@ -95,21 +95,6 @@ def finished(work: Generator[None, None, T]) -> T:
         except StopIteration as stop:
             result: T = stop.value
             return result
-
-
-def halving(is_wrong: Callable[[int], object], ends: list[int]) -> Generator[None, None, int]:
-    """The first of these ranks at which something is wrong, as it is at the last: cutting a history
-    short never makes it so. Yields after every look."""
-    ends.sort()
-    low, high = 0, len(ends) - 1
-    while low < high:
-        yield
-        middle = (low + high) // 2
-        if is_wrong(ends[middle]):
-            high = middle
-        else:
-            low = middle + 1
-    return ends[low]
 
 
 class Meter:

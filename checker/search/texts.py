@@ -25,7 +25,7 @@ from weaklink.checker.compiled import compiled
 from weaklink.checker.encode.kinds import A, B, C, Coded, D, F, coded_of
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Head
 from weaklink.checker.search.state_table import ILLEGAL, States
-from weaklink.harness.columns import ABSENT, NULL
+from weaklink.harness.coded import ABSENT, NULL
 
 EMPTY, DARK = 0, 1  # the state of the empty text, and that of all texts that are not live
 NAMES = ("get", "put", "append", "cas", "refused", "delete")

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from weaklink.checker import wording
 from weaklink.checker.calls import Unfit, name_of
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.harness.columns import ABSENT, MOST, NULL, HistoryColumns
+from weaklink.harness.coded import ABSENT, MOST, NULL
+from weaklink.harness.columns import HistoryColumns
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, TYPES

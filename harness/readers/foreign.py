@@ -7,7 +7,6 @@ have happened.
 from __future__ import annotations
 
 import re
-from array import array
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
@@ -22,6 +21,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.harness.coded import code_lines, packed
 from weaklink.harness.contracts.protocol import Dump
 from weaklink.harness.error import HistoryError, UserError, nearest, shortened
 from weaklink.harness.history import (
@@ -31,7 +31,6 @@ from weaklink.harness.history import (
     check_types,
     unreadable,
 )
-from weaklink.harness.lazy_ops import InternedOps, Kinds
 from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, TYPES, UNREADABLE, WATCH, Op
 from weaklink.harness.readers.edn import Keyword, Reader, loads
 from weaklink.harness.readers.names import Names
@@ -323,13 +322,17 @@ def _history(rows: list[Row], source: str, split_key: bool, *, keyed: bool = Fal
         place = f"{source}:{number}"
         op = op_of(row, i, i if times is None else times[i], place)
         ops.append(meant(op, row, place, keyed=keyed, split_key=split_key))
-    check_types(ops, source, lines)
-    interned = InternedOps.of(ops) if times is None else None
-    if interned is not None:
-        history = History.of_log(interned, source, lines)
-    else:
-        history = History(ops, source=source, lines=lines, timed=times is not None)
+    history = _of_ops(ops, source, lines, timed=times is not None)
     history.taken = taken
+    return history
+
+
+def _of_ops(ops: list[Op], source: str, lines: list[int], *, timed: bool) -> History:
+    """The history of these ops. If its values are plain it is coded at once, as long files are: a
+    file is read once, and may be judged several times."""
+    history = History(check_types(ops, source, lines), source=source, lines=lines, timed=timed)
+    with suppress(ValueError):
+        history.coded = packed(code_lines(ops, history.partner))
     return history
 
 
@@ -425,11 +428,8 @@ def read_log(text: str, source: str, split_key: bool) -> History:
     What was said once is not read again: of most operations only the process differs."""
     if _JSON_LOG.match(text):
         text = "\n".join(_messages(text, source))
-    processes, which = array("q"), array("q")
+    ops: list[Op] = []
     lines: list[int] = []
-    kinds = Kinds()
-    known: dict[tuple[str, ...], int] = {}
-    odd: dict[int, Op] = {}  # what is by nobody with a number, or cannot be kept once for all
     find = _BARE_OP.match if _BARE.match(text) else _OP.search
     others = _Others(text.count("\n") + 1)
     for number, line in enumerate(text.split("\n"), 1):
@@ -440,22 +440,17 @@ def read_log(text: str, source: str, split_key: bool) -> History:
                 raise HistoryError(f"{source}:{number}: not a whole log line: {shown!r}")
             continue
         process, *words = match.groups()
-        fields = tuple(words)
-        if fields not in known:
-            op = _parse_op(*fields, split_key)
-            known[fields] = kinds.add(op) if op else -1
-        k = known[fields]
-        if k < 0 or not (process.isascii() and process.isdigit() and len(process) < 19):
-            i, place = len(lines), f"{source}:{number}"
-            row = _fields(match.groups(), source, number)
-            odd[i] = meant(op_of(row, i, i, place), row, place, split_key=split_key)
-            k = -1
-        processes.append(int(process) if k >= 0 else -1)
-        which.append(k)
+        op, i = _parse_op(*words, split_key), len(ops)
+        if op and process.isascii() and process.isdigit() and len(process) < 19:
+            value = list(op.value) if type(op.value) is list else op.value
+            ops.append(Op(i, i, int(process), op.type, op.f, value, op.error, op.key))
+        else:
+            row, place = _fields(match.groups(), source, number), f"{source}:{number}"
+            ops.append(meant(op_of(row, i, i, place), row, place, split_key=split_key))
         lines.append(number)
     if not lines:
         raise HistoryError(f"{source}:1: no operation in this log")
-    return _history_txt(InternedOps(processes, which, kinds), odd, source, lines)
+    return _of_ops(ops, source, lines, timed=False)
 
 
 class _Logged(Struct):
@@ -478,16 +473,6 @@ def _messages(text: str, source: str) -> Iterator[str]:
             logged.message
         )
         yield logged.message.replace("\n", " ") if is_op else ""
-
-
-def _history_txt(ops: InternedOps, odd: dict[int, Op], source: str, lines: list[int]) -> History:
-    """The history of these ops, with those in `odd` in place of the ops that could not be kept once
-    for all."""
-    if not odd:
-        return History.of_log(ops, source, lines)
-    mixed = [odd[i] if i in odd else ops[i] for i in range(len(ops))]
-    check_types(mixed, source, lines)
-    return History(mixed, source=source, lines=lines, timed=False)
 
 
 class _Others:

@@ -19,7 +19,8 @@ import msgspec
 import numpy as np
 from msgspec import Raw
 
-from weaklink.harness.columns import ABSENT, NULL, HistoryColumns, PartColumns, pair
+from weaklink.harness.coded import ABSENT, NULL
+from weaklink.harness.columns import HistoryColumns, PartColumns, pair
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.lazy_ops import LazyOps, Line, op_of
 from weaklink.harness.op import NEMESIS, TYPES, UNREADABLE, WATCH, Op

@@ -21,10 +21,8 @@ from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import Task, columns, until
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import unique_values
-from weaklink.checker.exact.containers import Monitor
+from weaklink.checker.exact.prefixes import UNDECIDED
 from weaklink.checker.exact.registry import EXACT
-from weaklink.checker.exact.unique_values import UNDECIDED
-from weaklink.checker.kernels.refused import KernelPrefixes
 from weaklink.checker.linearizable import division
 from weaklink.checker.model import Model, freeze, tag
 from weaklink.checker.models.queue import Stack
@@ -163,7 +161,7 @@ def _told(scan: Any, search: Any) -> Said:
 
 
 def _exactly(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
-    """What the algorithms without a search say, where they apply: those of many tasks as well."""
+    """What the algorithms without a search say, where they apply; kernels at both speeds."""
     verdicts = {}
 
     def ask(name: str, work: Any) -> None:
@@ -174,13 +172,10 @@ def _exactly(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
     for exact in EXACT:
         if exact.judge.is_fit(model, tasks):
             ask(exact.name, exact.judge.first_violation(model, tasks))
-            if isinstance(exact.judge, Monitor) and exact.judge.rules is not None:
-                many = Monitor(type(model), exact.judge.rules, few=0)
-                ask(f"{exact.name}, in columns", many.first_violation(model, tasks))
-    values = prepare(model, columns(tasks))
-    if values is not None and values.rets:
-        ask("unique values", unique_values.first_of(unique_values.PlainPrefixes(values)))
-        ask("unique values, kernel", unique_values.first_of(KernelPrefixes(values)))
+    for name, mode in (("unique values", "never"), ("unique values, kernel", "always")):
+        with mock.patch("weaklink.checker.compiled.MODE", mode):
+            if (values := prepare(model, columns(tasks))) is not None and tasks:
+                ask(name, unique_values.first_violation(values))
     return verdicts
 
 

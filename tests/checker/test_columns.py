@@ -1,12 +1,13 @@
-"""Columns of tasks, and the encoding of long histories by columns, against the plain loop."""
+"""The tasks of a history are what its lines say, at both speeds and however it was read."""
 
 from __future__ import annotations
 
 import pickle
 import random
+import re
+from contextlib import suppress
 from typing import Any
 
-import numpy as np
 import pytest
 from drawn import Drawn
 from msgspec import UNSET
@@ -15,19 +16,20 @@ from msgspec.structs import replace
 from tests.seeds import Seeds
 from weaklink import MODELS
 from weaklink.checker.calls import Unfit
-from weaklink.checker.encode.by_columns import by_columns
-from weaklink.checker.encode.encode import encode, meaningless, one_by_one
-from weaklink.checker.encode.kinds import Coded, Objects
-from weaklink.checker.encode.tasks import FOREVER, Encoded, Task, Tasks, columns, until
-from weaklink.checker.encode.values import Numbers, prepare
+from weaklink.checker.encode.encode import encode, join
+from weaklink.checker.encode.kinds import WIDTH, Coded, Objects
+from weaklink.checker.encode.tasks import FOREVER, Task, Tasks, columns, in_turn, until
+from weaklink.checker.encode.values import INITIAL, numbers_of
 from weaklink.checker.linearizable import division
-from weaklink.checker.model import UNKNOWN, same
+from weaklink.checker.model import DIFFERED, UNKNOWN, freeze, same, tag
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister, Register, VersionedRegister
-from weaklink.harness.columns import ABSENT, NULL, coded
-from weaklink.harness.history import History, encode as line
+from weaklink.harness.coded import coded
+from weaklink.harness.history import Call, History, encode as line
 from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
 from weaklink.harness.readers.lines import read
+
+pytestmark = pytest.mark.usefixtures("speed")
 
 VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 1}], {"b": [2]})
 
@@ -74,63 +76,75 @@ def history(rng: random.Random, *, keys: int = 1, plain: bool = False) -> Histor
     return History(ops)
 
 
-def assert_same(found: Encoded | None, expected: Encoded) -> None:
-    assert found is not None
-    assert repr(found.keys) == repr(expected.keys)
-    assert (found.ops, found.ok) == (expected.ops, expected.ok)
-    assert len(found.tasks) == len(expected.tasks)
-    for mine, wanted in zip(found.tasks, expected.tasks, strict=True):
-        assert repr(mine) == repr(wanted)
-        assert len({repr(c) for c in mine.classes}) == len(mine.classes) == len(wanted.classes)
+def meant(call: Call, model: Any, split: str | None) -> Any:
+    """What an operation is to a model; None if it certainly did nothing."""
+    op, done = call.invoke, call.last
+    f = model.aliases.get(op.f, op.f)
+    head: Any = f, freeze(op.value), freeze(done.value) if call.is_ok else UNKNOWN
+    if call.is_failed:
+        saw = UNKNOWN if done.observed is UNSET else freeze(done.observed)
+        code = DIFFERED if done.code is None and saw is not UNKNOWN else done.code
+        head = model.refused(*head[:2], saw) if code in model.refusals else None
+    if head and model.owned:
+        head = head[0], (op.process, head[1]), head[2]
+    return join(op.key, head) if head and model.keyed and not split else head
+
+
+def assert_right(some: History, model: Any, split: str | None, early: int = 0) -> None:
+    """Each key has the operations that it should, and their ranks are in the order of time."""
+    found = encode(some, model, split, early)
+    calls = dict(zip(some.invoked, some.calls, strict=True))
+    key = {at: tag(freeze(call.invoke.key)) if split else None for at, call in calls.items()}
+    heads = {at: head for at, call in calls.items() if (head := meant(call, model, split))}
+    assert (found.ops, found.ok) == (len(calls), sum(call.is_ok for call in calls.values()))
+    turns = in_turn(
+        (i, op.time, key[i if i in key else some.partner[i]], op.process, i in key)
+        for i, op in enumerate(some.ops)
+        if op.is_client and op.type != INFO and not early
+    )
+
+    def when(i: int) -> tuple[int, int, int]:
+        time = some.ops[i].time - early * (i in heads and heads[i][0] == "read")
+        return time, 1 if i in turns else 0 if i in key else 2, i
+
+    by_key: dict[Any, list[int]] = {}
+    for at in heads:
+        by_key.setdefault(key[at], []).append(at)
+    assert len(found.tasks) == len(by_key)
+    for name, tasks in zip(found.keys, found.tasks, strict=True):
+        ats = by_key.pop(key[tasks[0].at])
+        given = some.ops[ats[0]].key
+        assert same(name, freeze(given) if split and given is not UNSET else None)
+        assert [task.at for task in tasks] == sorted(ats, key=when)
+        assert all(repr((t.f, t.value, t.result)) == repr(heads[t.at]) for t in tasks)
+        assert all(task.must != calls[task.at].is_unsure for task in tasks)
+        assert sorted(map(repr, tasks.classes)) == sorted({repr(heads[at]) for at in ats})
+        ranks = {t.at: t.call for t in tasks} | {some.partner[t.at]: t.ret for t in tasks if t.must}
+        in_time = [ranks[i] for i in sorted(ranks, key=when)]
+        assert in_time == sorted(set(in_time)) and in_time[-1] < tasks.events
 
 
 @pytest.mark.parametrize("keys", [1, 3, 9])
 @pytest.mark.parametrize("early", [0, 2])
-def test_bulk_encodes_as_the_plain_loop_does(keys: int, early: int, seeds: Seeds) -> None:
+def test_tasks_are_what_the_lines_say(keys: int, early: int, seeds: Seeds) -> None:
     for seed in seeds(30):
         some = history(random.Random(seed), keys=keys, plain=seed % 2 == 0)
-        assert_same(
-            by_columns(some, CasRegister(), "key", early),
-            one_by_one(some, CasRegister(), "key", early),
-        )
+        assert_right(some, CasRegister(), "key", early)
 
 
-def test_bulk_encodes_all_keys_together_where_the_model_takes_them(seeds: Seeds) -> None:
+def test_all_keys_are_one_where_the_model_takes_them(seeds: Seeds) -> None:
     for seed in seeds(30):
-        some = history(random.Random(seed), keys=4)
-        assert_same(by_columns(some, OfAllKeys(), None), one_by_one(some, OfAllKeys(), None))
-
-
-def ranked(encoded: Encoded) -> Encoded:
-    """The same with the ranks that leave none out."""
-    keys = []
-    for tasks in encoded.tasks:
-        events = sorted({*tasks.lists()[0], *tasks.lists()[1]} - {FOREVER})
-        rank = {event: i for i, event in enumerate(events)} | {FOREVER: FOREVER}
-        call, ret, class_of, at = tasks.lists()
-        keys.append(
-            Tasks([rank[i] for i in call], [rank[i] for i in ret], class_of, at, tasks.classes)
-        )
-    return Encoded(encoded.keys, tuple(keys), encoded.ops, encoded.ok)
-
-
-def in_time(some: History) -> History:
-    """The same operations, each line later than the one before."""
-    return History([replace(op, time=i) for i, op in enumerate(some.ops)])
+        assert_right(history(random.Random(seed), keys=4), OfAllKeys(), None)
 
 
 @pytest.mark.parametrize("keys", [1, 3])
-def test_in_brief_is_encoded_as_the_plain_loop_does_where_nothing_is_unusual(
-    keys: int, seeds: Seeds
-) -> None:
-    told = 0
-    for seed in seeds(60):
-        some = in_time(history(random.Random(seed), keys=keys, plain=seed % 4 > 0))
-        found = by_columns(some, CasRegister(), "key")
-        if found is not None:
-            told += 1
-            assert_same(ranked(found), one_by_one(some, CasRegister(), "key"))
-    assert told > seeds.cases / 5
+def test_lines_need_neither_share_times_nor_stand_in_their_order(keys: int, seeds: Seeds) -> None:
+    for seed in seeds(30):
+        ops = history(random.Random(seed), keys=keys, plain=seed % 4 > 0).ops
+        in_time = [replace(op, time=i) for i, op in enumerate(ops)]
+        by_process = sorted(ops, key=lambda op: str(op.process))
+        assert_right(History(in_time), CasRegister(), "key")
+        assert_right(History(by_process), CasRegister(), "key")
 
 
 SMALL: tuple[Any, ...] = (0, 1, -7, None)
@@ -170,50 +184,56 @@ def as_columns(some: History) -> History:
 
 @pytest.mark.parametrize("keys", [1, 3, 9])
 @pytest.mark.parametrize("early", [0, 2])
-def test_plain_histories_are_encoded_as_the_plain_loop_does(
+def test_lines_that_were_read_as_columns_have_the_same_tasks(
     keys: int, early: int, seeds: Seeds
 ) -> None:
     for seed in seeds(20):
         some = small(random.Random(seed), keys=keys, pairs=seed % 3 == 0)
-        wanted = one_by_one(some, Loose(), "key", early)
-        assert_same(by_columns(some, Loose(), "key", early), wanted)
-        assert_same(by_columns(as_columns(some), Loose(), "key", early), wanted)
+        assert_right(some, Loose(), "key", early)
+        assert_right(as_columns(some), Loose(), "key", early)
 
 
-def test_plain_histories_of_which_something_is_unfit_are_left_to_the_loop(
-    seeds: Seeds,
-) -> None:
+def test_lines_that_were_read_as_columns_are_unfit_in_the_same_words(seeds: Seeds) -> None:
     unfit = 0
     for seed in seeds(30):
         some = small(random.Random(seed), keys=3, pairs=seed % 3 == 0)
         for model, split in ((CasRegister(), "key"), (VersionedRegister(), "key"), (Loose(), None)):
-            for it in (some, as_columns(some)):
-                found = by_columns(it, model, split)
-                try:
-                    wanted = ranked(encode(some, model, split))  # short: by the loop
-                except Unfit:
-                    unfit += 1
-                    assert found is None
-                else:
-                    assert_same(found, wanted)
+            try:
+                assert_right(some, model, split)
+            except Unfit as error:
+                unfit += 1
+                with pytest.raises(Unfit, match=re.escape(str(error))):
+                    encode(as_columns(some), model, split)
+            else:
+                assert_right(as_columns(some), model, split)
     assert unfit > 0.7 * seeds.cases
 
 
-def test_values_of_columns_are_numbered_as_those_of_a_loop_are(seeds: Seeds) -> None:
-    """Numbers may differ, but what is equal, and what is the initial value, does not."""
-    kept = 0
-    for seed in seeds(1000):
+def test_values_have_the_same_number_exactly_if_they_are_the_same(seeds: Seeds) -> None:
+    """A list of two has two codes where it is written, but one where a compare-and-set names it."""
+    for seed in seeds(200):
         rng = random.Random(seed)
-        heads = unique_heads(rng)
-        initial = rng.choice((None, 0, 5))
-        coded, plain = coded_of(heads), Tasks([0], [1], [0], [0], heads)
-        found = prepare(CasRegister(initial), Tasks([0], [1], [0], [0], coded))
-        wanted = prepare(CasRegister(initial), plain)
-        assert (found is None) == (wanted is None)
-        if found is not None and wanted is not None:
-            kept += 1
-            assert renumbered(found._numbers) == renumbered(wanted._numbers)
-    assert kept > seeds.cases / 7
+        values = rng.sample([*VALUES, [0, 1], [0, 1], 10**30], 4)
+        ops = []
+        for op in history(rng, plain=True).ops:
+            value = op.value and [values[int(it)] for it in op.value] if op.f == "cas" else op.value
+            value = values[2 + value] if type(value) is int else value
+            ops.append(replace(op, value=value))
+        model = CasRegister(rng.choice(values))
+        (tasks,) = encode(History(ops), model, "key").tasks
+        numbers = numbers_of(model, tasks)
+        pairs = {(tag(model.initial()[0]), INITIAL)}
+        for (f, value, result), old, new in zip(
+            tasks.classes, numbers.old, numbers.new, strict=True
+        ):
+            if f in ("write", "cas"):
+                pairs.add((tag(value[1] if f == "cas" else value), new))
+            if f == "cas" or (f == "refused" and result is UNKNOWN):
+                pairs.add((tag(value[0]), old))
+            elif f != "write" and result is not UNKNOWN:
+                pairs.add((tag(result), old))
+        assert len({value for value, _ in pairs}) == len(pairs)
+        assert sorted(number for _, number in pairs) == list(range(numbers.count))
 
 
 def test_the_initial_value_is_looked_for_once_however_many_keys_there_are() -> None:
@@ -226,47 +246,12 @@ def test_the_initial_value_is_looked_for_once_however_many_keys_there_are() -> N
             looks += 1
             return super().__iter__()
 
-    heads = Coded(("read",), np.zeros((8, 50), np.int64), Counted(("a", True, 1.0)))
-    for key in range(50):
-        mine = heads[key : key + 1]
+    objects = Counted(("a", True, 1.0))
+    for _ in range(50):
+        mine = Coded(("read",), WIDTH * [0], objects)
         found = [mine.code(it) for it in ("a", True, 1.0, "b", 1)]
         assert found == [coded(0), coded(1), coded(2), coded(3), 1]
     assert looks == 1
-
-
-def unique_heads(rng: random.Random) -> list[Any]:
-    """Distinct operations of a register that hardly ever write a value twice."""
-    values = [None, 0, 5, 7, 10**9] if rng.random() < 0.5 else [None, *range(12)]
-    heads = []
-    for f in rng.choices(("read", "write", "cas", "refused"), k=rng.randrange(1, 7)):
-        a, b, c = (rng.choice(values) for _ in range(3))
-        value: Any = None if f == "read" else a if f == "write" else (a, b)
-        result = (a, b) if f == "cas" else None if f == "write" else c
-        heads.append((f, value, rng.choice((result, result, UNKNOWN))))
-    return list(dict.fromkeys(heads))
-
-
-def coded_of(heads: list[Any]) -> Coded:
-    fs = ("read", "write", "cas", "refused")
-    rows = [(fs.index(f), *two(value), *two(result), 0, 0, 0) for f, value, result in heads]
-    return Coded(fs, np.ascontiguousarray(np.array(rows, np.int64).T), ())
-
-
-def two(value: Any) -> tuple[int, int]:
-    """A value as two numbers."""
-    if value is UNKNOWN:
-        return ABSENT, ABSENT
-    first, second = value if isinstance(value, tuple) else (value, ABSENT)
-    return NULL if first is None else first, NULL if second is None else second
-
-
-def renumbered(numbers: Numbers) -> Any:
-    """The same with numbers in the order in which they come, after that of the initial value."""
-    names = {-1: -1, 0: 0}
-    kind, old, new = (list(map(int, column)) for column in (numbers.kind, numbers.old, numbers.new))
-    both = [names.setdefault(n, len(names)) for pair in zip(old, new, strict=True) for n in pair]
-    assert all(n < numbers.count for n in old + new)
-    return kind, both
 
 
 class Owned(CasRegister):
@@ -282,36 +267,26 @@ class Owned(CasRegister):
         return f, value, observed
 
 
-def test_bulk_encodes_owners_aliases_and_a_models_own_refusals(seeds: Seeds) -> None:
+def test_owners_aliases_and_a_models_own_refusals_are_encoded(seeds: Seeds) -> None:
     for seed in seeds(30):
-        some = history(random.Random(seed), keys=3)
-        assert_same(by_columns(some, Owned(), "key"), one_by_one(some, Owned(), "key"))
-        assert {t.f for key in one_by_one(some, Owned(), "key").tasks for t in key} <= Owned.fs
-        owners = {op.process for op in some.ops}
-        assert {t.value[0] for key in by_columns(some, Owned(), "key").tasks for t in key} <= owners
+        assert_right(history(random.Random(seed), keys=3), Owned(), "key")
 
 
 @pytest.mark.parametrize("name", MODELS)
-def test_columns_are_to_every_model_what_the_plain_loop_says(name: str, seeds: Seeds) -> None:
+def test_tasks_are_to_every_model_what_the_lines_say(name: str, seeds: Seeds) -> None:
     model = MODELS[name]()
     told = 0
     for seed in seeds(20):
         some = Drawn(random.Random(f"columns/{name}/{seed}"), model).history()
         for split in ("key", None):
-            judge, split = division(some, model, split)
-            try:
-                wanted = ranked(one_by_one(some, judge, split))
-            except Unfit:
-                continue
-            found = by_columns(some, judge, split)
-            if found is not None:
+            with suppress(Unfit):
+                assert_right(some, *division(some, model, split))
                 told += 1
-                assert_same(ranked(found), wanted)
     assert told > 0.7 * seeds.cases
 
 
 def long(*wrong: Op) -> History:
-    """Enough operations for columns, then these."""
+    """Many operations, then these."""
     fine = [Op(i, i, 0, OK if i % 2 else INVOKE, "write", i // 2, key="x") for i in range(5000)]
     return History([*fine, *wrong])
 
@@ -331,7 +306,7 @@ def test_long_history_with_what_is_unfit_is_refused_in_words() -> None:
         encode(long(Op(5000, 5000, 1, INVOKE, "write", 2, key="y")), Register(), None)
 
 
-@pytest.mark.parametrize("process", [-5, 1 << 70])
+@pytest.mark.parametrize("process", [-1, -5, 1 << 70])
 def test_processes_of_unusual_numbers_are_not_left_out(process: int) -> None:
     rows = [("write", 1), ("write", 2), ("read", 1)]  # the last is stale
     ops = [
@@ -339,11 +314,10 @@ def test_processes_of_unusual_numbers_are_not_left_out(process: int) -> None:
         for i, (f, value) in enumerate(rows)
         for k, type_ in enumerate((INVOKE, OK))
     ]
-    encode(long(), Register(), "key")  # from now on all are encoded by columns, if they can be
     assert len(encode(History(ops), Register(), "key").tasks[0]) == 3
 
 
-def test_times_too_large_for_a_column_are_encoded_one_by_one() -> None:
+def test_times_may_be_too_large_for_a_column() -> None:
     late = long(Op(5000, 1 << 70, 1, INVOKE, "write", 5, key="x"))
     assert encode(late, Register(), "key").tasks[0][-1] == Task(
         "write", 5, UNKNOWN, 5000, FOREVER, 5000
@@ -354,7 +328,7 @@ def test_times_that_are_fractions_are_not_cut_off() -> None:
     """Those of one second would all be equal, and then nothing would come before anything."""
     some = history(random.Random(1))
     times = [replace(op, time=i / 100) for i, op in enumerate(some.ops)]  # type: ignore[arg-type]
-    assert by_columns(History(times), CasRegister(), "key") is None
+    assert_right(History(times), CasRegister(), "key")
 
 
 def test_what_is_no_number_is_the_same_as_itself() -> None:
@@ -364,9 +338,7 @@ def test_what_is_no_number_is_the_same_as_itself() -> None:
         for i, (f, value, answer) in enumerate(rows)
         for k, type_ in enumerate((INVOKE, OK))
     ]
-    wanted = one_by_one(History(ops), CasRegister(), "key")
-    assert meaningless(CasRegister(), wanted.tasks[0].classes) is None
-    assert_same(by_columns(History(ops), CasRegister(), "key"), wanted)
+    wanted = encode(History(ops), CasRegister(), "key")
     (_, written, _), (_, _, read) = wanted.tasks[0].classes
     assert same(written, read)
     assert same(written, pickle.loads(pickle.dumps(read)))  # as other processes have it
@@ -375,8 +347,7 @@ def test_what_is_no_number_is_the_same_as_itself() -> None:
 
 def test_columns_hold_the_tasks_they_were_made_of(seeds: Seeds) -> None:
     for seed in seeds(20):
-        encoded = by_columns(history(random.Random(seed), keys=3), CasRegister(), "key")
-        assert encoded is not None
+        encoded = encode(history(random.Random(seed), keys=3), CasRegister(), "key")
         for found in encoded.tasks:
             tasks = list(found)
             again = columns(tasks)
@@ -390,6 +361,12 @@ def test_columns_hold_the_tasks_they_were_made_of(seeds: Seeds) -> None:
                     assert len(shorter.classes) == len(cut.classes)
 
 
-def test_a_read_that_was_called_with_its_key_is_for_the_plain_loop_to_refuse() -> None:
+def test_a_read_that_was_called_with_its_key_is_refused() -> None:
     lines = [Op(0, 0, 0, INVOKE, "read", [7, None]), Op(1, 1, 0, OK, "read", [7, None])]
-    assert by_columns(History(lines), CasRegister(), "key") is None
+    with pytest.raises(Unfit, match="split them by key"):
+        encode(History(lines), CasRegister(), "key")
+
+
+def test_an_answer_may_echo_a_number_as_a_fraction() -> None:
+    lines = [Op(0, 0, 0, INVOKE, "write", 1, key=2), Op(1, 1, 0, OK, "write", 1.0, key=2.0)]
+    assert_right(History(lines), CasRegister(), "key")

@@ -12,12 +12,13 @@ from oracle import is_legal
 
 from tests.seeds import Seeds
 from weaklink import UNKNOWN, check
-from weaklink.checker import compiled
 from weaklink.checker.encode.tasks import Task, until
 from weaklink.checker.exact import registry
 from weaklink.checker.exact.containers import Monitor
 from weaklink.checker.exact.registry import PRIORITY_QUEUE, QUEUE, STACK
-from weaklink.checker.search.common import finished
+from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
+from weaklink.checker.search.common import Meter, Scan, finished
+from weaklink.checker.search.depth_first import depth_first
 from weaklink.harness.contracts.checker import INVALID, VALID
 
 MONITORS: dict[str, Monitor] = {
@@ -72,12 +73,26 @@ def test_monitor_agrees_with_trying_every_order(name: str, seeds: Seeds) -> None
     assert 0.2 < bad / seeds.cases < 0.8
 
 
+def searched(model: Any, tasks: Any) -> bool | None:
+    """Whether a search finds an order; None if it takes long."""
+    if type(model) in PUTS:
+        search = by_answers(Answers(model, tasks), Meter(1 << 40))
+    else:
+        search = depth_first(Scan(model, tasks), Meter(1 << 40))
+    try:
+        for _ in range(5):
+            next(search)
+    except StopIteration as stop:
+        return bool(stop.value.valid)
+    return None
+
+
 @pytest.mark.parametrize("name", MONITORS)
-def test_monitor_of_many_values_says_what_its_slow_twin_says(name: str, seeds: Seeds) -> None:
-    model, known = boxes.MODELS[name], MONITORS[name]
-    slow = Monitor(type(model), known.rules, few=1 << 40)
-    fast = Monitor(type(model), known.rules, few=-1)
-    bad = 0
+def test_what_a_monitor_says_of_many_values_is_borne_out(name: str, seeds: Seeds) -> None:
+    """A history that an object gave is valid. A violation is a few values that have no order by
+    themselves. Before it a search finds an order, unless too many operations overlap."""
+    model, monitor = boxes.MODELS[name], MONITORS[name]
+    bad = found = 0
     for seed in seeds(50):
         rng = random.Random(f"twin/{name}/{seed}")
         told = boxes.history(
@@ -90,16 +105,18 @@ def test_monitor_of_many_values_says_what_its_slow_twin_says(name: str, seeds: S
             length=rng.choice((1.0, 5.0)),
         )
         tasks = boxes.ranked(told if seed % 3 == 0 else boxes.nearly(rng, model, told))
-        end = first(slow, model, tasks)
-        assert first(fast, model, tasks) == end, str(tasks)
-        if end is None:
-            continue
-        bad += 1
-        for one, other in ((slow, fast), (fast, slow)):
-            violation = one.violation(model, tasks, end)
+        end = first(monitor, model, tasks)
+        assert end is None or seed % 3, str(tasks)
+        is_valid = searched(model, tasks if end is None else until(tasks, end - 1))
+        assert is_valid is not False, str(tasks)
+        found += bool(is_valid)
+        if end is not None:
+            bad += 1
+            violation = monitor.violation(model, tasks, end)
             assert violation is not None
             assert len(violation.lives) < 20
-            assert other.violation(model, violation.tasks, end) is not None, str(tasks)
+            assert not is_legal(model, until(violation.tasks, end)), str(tasks)
+    assert found > seeds.cases / 2
     assert 0.1 < bad / seeds.cases < 0.8
 
 
@@ -206,19 +223,3 @@ def test_a_taken_value_that_has_no_priority_is_wrong_however_long_the_history() 
     odd = ok(900, 901, 0, "extract-min", [[1, 2], "x"])
     assert check(merged(*puts, odd), "priority-queue").verdict == INVALID
     assert check(merged(*puts[:20], odd), "priority-queue").verdict == INVALID
-
-
-def test_the_kernel_of_priorities_is_compiled_for_arrays_of_one_kind(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    asked, code = [], compiled._code
-    monkeypatch.setattr(compiled, "_code", lambda *key: asked.append(key) or code(*key))
-    compiled.machine_code.cache_clear()
-    rng = random.Random("kinds")
-    name = next(name for name in MONITORS if MONITORS[name] is PRIORITY_QUEUE)
-    model = boxes.MODELS[name]
-    fast = Monitor(type(model), PRIORITY_QUEUE.rules, few=-1)
-    for size in (2, 60, 60, 60):
-        told = boxes.history(rng, model, size, clients=2, unknown=0.0, puts=0.2, length=1.0)
-        first(fast, model, boxes.ranked(told))
-    assert [kernel.__name__ for kernel, _ in asked].count("narrow") == 1

@@ -10,8 +10,8 @@ import pytest
 from tests.seeds import Seeds
 from weaklink import KvAppend
 from weaklink.checker import compiled
-from weaklink.checker.encode.by_columns import by_columns
-from weaklink.checker.encode.encode import one_by_one
+from weaklink.checker.calls import Unfit
+from weaklink.checker.encode.encode import encode
 from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, Head
 from weaklink.checker.search.state_table import ILLEGAL
 from weaklink.checker.search.steps import states_of
@@ -129,15 +129,15 @@ REFUSED = {"type": FAIL, "error": "precondition-failed"}
 def test_what_is_no_text_is_to_the_table_what_it_is_to_the_model(history: History) -> None:
     """A list of two stands in two columns, and null for the empty text where it was seen, but not
     where it was compared with."""
-    by = by_columns(history, KvAppend(), "key")
-    assert by is not None
-    states = states_of(KvAppend(), by.tasks[0])
+    (tasks,) = encode(history, KvAppend(), "key").tasks
+    states = states_of(KvAppend(), tasks)
     assert states is not None
-    (head,) = one_by_one(history, KvAppend(), "key").tasks[0].classes
+    (head,) = tasks.classes
     assert (states.next[0, 0] == ILLEGAL) == (KvAppend().step("", *head) is None)
 
 
 @pytest.mark.parametrize("f", ["put", "append"])
-def test_a_list_of_two_texts_is_left_to_the_loop_to_refuse(f: str) -> None:
-    assert by_columns(asked(f, ["a", "b"]), KvAppend(), "key") is None
-    assert by_columns(asked("cas", ["a", "b"]), KvAppend(), "key") is not None
+def test_a_list_of_two_texts_is_no_text(f: str) -> None:
+    with pytest.raises(Unfit, match=f"{f} takes strings"):
+        encode(asked(f, ["a", "b"]), KvAppend(), "key")
+    assert encode(asked("cas", ["a", "b"]), KvAppend(), "key").tasks

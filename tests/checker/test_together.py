@@ -15,7 +15,7 @@ from weaklink.checker import compiled
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.decide.decide import KeyVerdict, now
 from weaklink.checker.decide.together import decide_together
-from weaklink.checker.encode.by_columns import by_columns
+from weaklink.checker.encode.encode import encode
 from weaklink.harness.history import History
 
 
@@ -38,8 +38,7 @@ def test_keys_are_decided_together_as_each_is_alone(
     valid = decided = 0
     for seed in seeds(12):
         rng = random.Random(f"together/{name}/{seed}")
-        encoded = by_columns(of_keys(name, rng, rng.choice((2, 5, 30))), model, "key")
-        assert encoded is not None
+        encoded = encode(of_keys(name, rng, rng.choice((2, 5, 30))), model, "key")
         told: dict[int, KeyVerdict] = {}
         decide_together(model, encoded.tasks, told.__setitem__, Unlimited())
         for place, found in told.items():

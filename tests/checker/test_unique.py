@@ -6,6 +6,7 @@ import random
 from collections import Counter
 
 import pytest
+from agreement import run
 from oracle import is_legal
 from unique_dice import UniqueDice
 
@@ -14,9 +15,10 @@ from weaklink import CasRegister
 from weaklink.checker.encode.tasks import FOREVER, Task, until
 from weaklink.checker.encode.values import Values, prepare
 from weaklink.checker.exact import unique_values
-from weaklink.checker.exact.unique_values import PlainPrefixes, first_of
-from weaklink.checker.kernels.refused import KernelPrefixes
 from weaklink.checker.search.common import finished
+from weaklink.checker.search.frontier import frontier
+
+pytestmark = pytest.mark.usefixtures("speed")
 
 
 def draw(seed: str, most: int = 8) -> tuple[list[Task], Values]:
@@ -46,14 +48,16 @@ def test_the_shortest_violating_prefix_is_that_of_trying_every_order(seeds: Seed
 
 
 @pytest.mark.parametrize(("most", "usual"), [(8, 300), (60, 300), (400, 30)])
-def test_the_kernel_agrees_with_its_slow_twin(most: int, usual: int, seeds: Seeds) -> None:
+def test_longer_keys_are_judged_as_a_search_judges_them(
+    most: int, usual: int, seeds: Seeds
+) -> None:
     bad = 0
     for seed in seeds(usual):
         tasks, values = draw(f"kernel/{most}/{seed}", most)
-        if tasks:
-            end = finished(first_of(PlainPrefixes(values)))
-            assert finished(first_of(KernelPrefixes(values))) == end, tasks
-            bad += end is not None
+        said = run(frontier, CasRegister(), tasks)
+        end = finished(unique_values.first_violation(values))
+        assert end == (None if said.valid else said.end), tasks
+        bad += end is not None
     assert 0.15 < bad / seeds.cases < 0.9
 
 

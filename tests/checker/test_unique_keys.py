@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import pytest
@@ -12,9 +12,9 @@ from tests.conftest import LATER
 from tests.seeds import Seeds
 from weaklink.checker.compiled import machine_code
 from weaklink.checker.encode.tasks import CAS, FOREVER, READ, REFUSED, WRITE
-from weaklink.checker.kernels import refused, unique
-from weaklink.checker.kernels.refused import GAVE_UP, prepare, sweep
-from weaklink.checker.kernels.unique import Columns, judge
+from weaklink.checker.encode.values import Columns
+from weaklink.checker.exact.blocks import FINE, Blocks, judge, sizes
+from weaklink.checker.exact.refused_cas import GAVE_UP, LOOKS, PLACED, Events, sweep
 
 pytestmark = LATER  # their own kernels take long to compile
 
@@ -77,18 +77,12 @@ def table_of(kind, old, new, table):  # type: ignore[no-untyped-def]
 
 
 def judged(columns, end, room, search):  # type: ignore[no-untyped-def]
-    """What KernelPrefixes.violated does."""
-    length = judge(columns, end, room)
-    if length < 0:
-        return -1 - length
-    if not (columns.kind == REFUSED).any():
-        return FOREVER
-    if not prepare(columns, end, room, length, search.events):
-        return FOREVER
-    stuck = sweep(columns, room, search.events, search.front, search.made, search.ways)
-    if stuck == GAVE_UP:
-        return GAVE_UP
-    return FOREVER if stuck < 0 else end
+    """A rank up to which there is no order, FOREVER where the prefix has one, or -1."""
+    kind, seen, _, _ = judge(columns, end, room)
+    if kind != FINE:
+        return seen
+    outcome = sweep(columns, end, room, search, LOOKS)
+    return FOREVER if outcome == PLACED else -1 if outcome == GAVE_UP else end
 
 
 def go_through(cases, shares, tasks, columns, table, reach, room, search, tally):  # type: ignore[no-untyped-def]
@@ -126,8 +120,8 @@ def test_unique_values_are_judged_rightly_in_every_small_key(shares: Shares, see
     tally = np.zeros(3, np.int64)
     for seed in seeds(1):
         machine_code(seeded)(seed)
-        room = unique.room(VALUES, 2 * TASKS + 2)
-        search: Any = refused.search(VALUES, 2 * TASKS + 2)
+        room = Blocks(*[np.zeros(n, np.int64) for n in sizes(VALUES, 2 * TASKS + 2)])
+        search = Events(*[np.zeros(n, np.int64) for n in 2 * [len(room.zone)] + 4 * [VALUES]])
         is_right = machine_code(go_through)(
             KEYS, shares, tasks, columns, table, reach, room, search, tally
         )

@@ -16,7 +16,7 @@ from weaklink import MODELS
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import until
 from weaklink.checker.exact import versioned
-from weaklink.checker.exact.unique_values import UNDECIDED
+from weaklink.checker.exact.prefixes import UNDECIDED
 from weaklink.checker.search.common import finished
 
 

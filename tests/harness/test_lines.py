@@ -12,7 +12,7 @@ import pytest
 from msgspec import UNSET
 
 from tests.seeds import Seeds
-from weaklink.harness.columns import ABSENT, NULL
+from weaklink.harness.coded import ABSENT, NULL
 from weaklink.harness.error import HistoryError
 from weaklink.harness.history import LONG, History, encode, load_jsonl
 from weaklink.harness.op import FAIL, INFO, INVOKE, NEMESIS, OK, WATCH, Op

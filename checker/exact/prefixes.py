@@ -1,0 +1,54 @@
+"""The shortest prefix of a key that has no order."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Generator, Iterable, Sequence
+
+from weaklink.checker.encode.tasks import FOREVER, Task
+
+UNDECIDED = -1  # said by an exact algorithm of what needs a search after all
+ALL = FOREVER - 1  # a rank after all events
+
+First = Generator[None, None, int | None]  # yields now and then; returns a rank, None or UNDECIDED
+
+
+def first_of(violated: Callable[[int], int | First | None], ends: Sequence[int]) -> First:
+    """The first of the ascending `ends` up to which there is no order, None, or UNDECIDED.
+
+    `violated` judges the prefix up to a rank. It says None if that has an order, or UNDECIDED, or a
+    rank up to which there is none: the one that it was asked about, or an earlier one. If that
+    takes long, it may be a generator that returns this.
+
+    Cutting a history short never makes it invalid, so the prefixes are searched by halving. Where
+    `violated` names an earlier rank, that is about where the first one is: the search goes back
+    from there, by steps that double. Yields after every look.
+    """
+    low, middle, high = 0, 0, len(ends) - 1
+    asked, step = ALL, 0  # no step: halve
+    while True:
+        said = violated(asked)
+        end = (yield from said) if isinstance(said, Generator) else said
+        if end == UNDECIDED or (end is None and asked == ALL):
+            return end
+        if end is None:
+            low, step = middle + 1, 0
+        else:
+            high, step = min(high, bisect_left(ends, end)), 2 * step or int(end < asked)
+        if low == high:
+            return ends[high]
+        yield
+        middle = (low + high) // 2
+        if step:
+            middle = max(middle, high - step)
+        asked = ends[middle]
+
+
+def first_wrong(wrong: Callable[[int], object], tasks: Iterable[Task]) -> First:
+    """The first return of these tasks at which something is `wrong`, as `first_of` finds it."""
+    return first_of(lambda end: None if wrong(end) is None else end, returns(tasks))
+
+
+def returns(tasks: Iterable[Task]) -> list[int]:
+    """The ranks of the returns, in order."""
+    return sorted([task.ret for task in tasks if task.ret != FOREVER])

@@ -1,1 +1,0 @@
-"""Kernels: what would take Python too long (see checker/compiled.py)."""
