@@ -94,13 +94,13 @@ class History:
     naming `source` and the line, where a completion has no open invocation or a process invokes
     while its last operation is open. `partner` has for each op the place of the one that it is
     paired with, or -1; `invoked` the places of the clients' invocations; `times` the times of all
-    ops, which are in order where `in_order` says so. `sheet` are the lines as columns, where they
+    ops, which are in order where `in_order` says so. `columns` are the lines as columns, where they
     were read so, and `coded` are the lines as whole numbers, where the reader made these.
     `taken` says what was taken to be so where a foreign file leaves something out;
     `details` has, by the place of the op, fields that only some workloads know (readers.foreign).
     """
 
-    sheet: HistoryColumns | None = None
+    columns: HistoryColumns | None = None
     coded: CodedLines | None = None
     taken: tuple[str, ...] = ()
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
@@ -128,15 +128,15 @@ class History:
     def of(
         cls,
         ops: Sequence[Op],
-        sheet: HistoryColumns,
+        columns: HistoryColumns,
         timed: bool,
         dumps: Mapping[NodeId, Dump] | None = None,
     ) -> History:
         """The history of lines that were read as columns, and are in order."""
         history = cls.__new__(cls)
-        history.ops, history.sheet, history.dumps = ops, sheet, dumps or {}
+        history.ops, history.columns, history.dumps = ops, columns, dumps or {}
         history.timed, history.lines, history.in_order = timed, None, True
-        history.coded = sheet.coded() if sheet.parts is None else None
+        history.coded = columns.coded() if columns.parts is None else None
         return history
 
     def line(self, at: int) -> int:
@@ -148,25 +148,25 @@ class History:
     @cached_property
     def partner(self) -> list[int]:
         """See the class; made here only of columns."""
-        assert self.sheet is not None
-        return self.sheet.partner.tolist()  # type: ignore[no-any-return]
+        assert self.columns is not None
+        return self.columns.partner.tolist()  # type: ignore[no-any-return]
 
     @cached_property
     def invoked(self) -> list[int]:
         """See the class; made here only of columns."""
-        assert self.sheet is not None
-        return self.sheet.invoked().tolist()  # type: ignore[no-any-return]
+        assert self.columns is not None
+        return self.columns.invoked().tolist()  # type: ignore[no-any-return]
 
     @cached_property
     def times(self) -> list[int]:
         """See the class; made here only of columns."""
-        assert self.sheet is not None
-        return self.sheet.time.tolist()  # type: ignore[no-any-return]
+        assert self.columns is not None
+        return self.columns.time.tolist()  # type: ignore[no-any-return]
 
     def tied(self) -> dict[int, int]:
         """The time of each op that shares it with another, by its place."""
-        if self.sheet is not None:
-            return self.sheet.tied()
+        if self.columns is not None:
+            return self.columns.tied()
         count = Counter(self.times)
         times = self.times if len(count) < len(self.times) else ()
         return {place: time for place, time in enumerate(times) if count[time] > 1}
@@ -194,8 +194,8 @@ class History:
 
     @cached_property
     def _watched(self) -> list[Op]:
-        if self.sheet is not None:
-            return [op for op in self.sheet.others.values() if op.process == WATCH]
+        if self.columns is not None:
+            return [op for op in self.columns.others.values() if op.process == WATCH]
         unpaired = (self.ops[i] for i, j in enumerate(self.partner) if j < 0)
         return [op for op in unpaired if op.process == WATCH]
 
@@ -204,15 +204,15 @@ class History:
         """Column: the time of each op in ns, shape (len(self),)."""
         import numpy as np
 
-        return np.array(self.times, np.int64) if self.sheet is None else self.sheet.time
+        return np.array(self.times, np.int64) if self.columns is None else self.columns.time
 
     @cached_property
     def type_code(self) -> np.ndarray[Any, np.dtype[np.int8]]:
         """Column: each op's type as its place in harness.op.TYPES, shape (len(self),)."""
         import numpy as np
 
-        if self.sheet is not None:
-            return self.sheet.type  # type: ignore[no-any-return]
+        if self.columns is not None:
+            return self.columns.type  # type: ignore[no-any-return]
         code = {name: i for i, name in enumerate(TYPES)}
         return np.fromiter((code[op.type] for op in self.ops), np.int8, len(self.ops))
 

@@ -118,7 +118,7 @@ class Answers:
 def _failures(history: History, model: Model, last: Task) -> Iterator[int]:
     """The operations on the same object that failed."""
     ops, partner, key = history.ops, history.partner, history.ops[last.at].key
-    if history.sheet is None:
+    if history.columns is None:
         ends = [i for i, op in enumerate(ops) if op.type == FAIL]
     else:
         ends = (history.type_code == TYPES.index(FAIL)).nonzero()[0].tolist()

@@ -81,9 +81,9 @@ class Parts(Struct, frozen=True):
 def parts(history: History) -> Parts:
     """The transactions of a history, in the order of their lines. Raises Unfit for an operation
     that is none, or an answer to something else than was asked."""
-    sheet = history.sheet
-    at = np.array(history.invoked, np.int64) if sheet is None else sheet.invoked()
-    partner = np.array(history.partner, np.int64) if sheet is None else sheet.partner
+    columns = history.columns
+    at = np.array(history.invoked, np.int64) if columns is None else columns.invoked()
+    partner = np.array(history.partner, np.int64) if columns is None else columns.partner
     done = partner[at]
     ranks = np.empty(len(partner), np.int64)  # calls before returns of the same time
     order = np.lexsort((history.type_code != TYPES.index(INVOKE), history.time))
@@ -92,19 +92,19 @@ def parts(history: History) -> Parts:
     ret = np.where(outcome != TYPES.index(INFO), ranks[done], FOREVER)
     told = np.where(outcome == TYPES.index(OK), done, at)  # the line that says most
     with gc_paused():
-        columns: Any = _of_columns(sheet, at, told) if sheet is not None else None
-        columns = columns or _of_ops(history, at, told)
-        if sheet is None:
+        rest: Any = _of_columns(columns, at, told) if columns is not None else None
+        rest = rest or _of_ops(history, at, told)
+        if columns is None:
             process = np.array([history.ops[i].process for i in at.tolist()], np.int64)
         else:
-            process = sheet.process[at]
-    first = np.searchsorted(columns[0], np.arange(len(at)))
+            process = columns.process[at]
+    first = np.searchsorted(rest[0], np.arange(len(at)))
 
     def value(part: int) -> Any:
-        txn = int(columns[0][part])
+        txn = int(rest[0][part])
         return history.ops[int(told[txn])].value[part - int(first[txn])][2]
 
-    return Parts(at, done, process, outcome, ranks[at], ret, value, *columns)
+    return Parts(at, done, process, outcome, ranks[at], ret, value, *rest)
 
 
 def key_by_key(whole: Parts) -> tuple[Parts, Column]:
@@ -159,17 +159,17 @@ def starting(asked: Parts, initial: Any) -> tuple[Parts, dict[int, int]]:
     return replace(asked, value=value, values=asked.values + 1, first=first), doubtful
 
 
-def _of_columns(sheet: HistoryColumns, at: Column, told: Column) -> tuple[Any, ...] | None:
+def _of_columns(columns: HistoryColumns, at: Column, told: Column) -> tuple[Any, ...] | None:
     """The last columns of Parts, from lines that were read as columns; None where there is more to
     it, or something is wrong."""
-    parts = sheet.parts
+    parts = columns.parts
     if (
         parts is None
-        or (sheet.key[at] != ABSENT).any()
-        or {sheet.fs[f] for f in np.unique(sheet.f[at])} != {TXN}
+        or (columns.key[at] != ABSENT).any()
+        or {columns.fs[f] for f in np.unique(columns.f[at])} != {TXN}
     ):
         return None
-    first = np.searchsorted(parts.line, np.arange(len(sheet) + 1))
+    first = np.searchsorted(parts.line, np.arange(len(columns) + 1))
     counts = np.diff(first)
     txn = np.repeat(np.arange(len(at)), counts[told])
     within = np.arange(len(txn)) - np.repeat(np.cumsum(counts[told]) - counts[told], counts[told])

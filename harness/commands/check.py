@@ -446,8 +446,8 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
 
 def _has_ok(history: History) -> bool:
     """Whether any operation of a client was answered ok."""
-    if history.sheet is not None:
-        return history.sheet.has_ok()
+    if history.columns is not None:
+        return history.columns.has_ok()
     return any(op.type == OK and op.is_client for op in history.ops)
 
 

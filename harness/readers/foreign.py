@@ -277,9 +277,9 @@ def _json_rows(data: bytes, source: str) -> Iterator[Row]:
 def _whole_lines(history: History, source: str, split_key: bool) -> History:
     """A history of whole lines, or of columns: by the lines' order where its times do not tell
     one, and with its values split where that is asked."""
-    ops, sheet = history.ops, history.sheet
-    if sheet is not None and (not history.timed or 0 <= sheet.time[0] < sheet.time[-1]):
-        if not split_key or sheet.has_keys():
+    ops, columns = history.ops, history.columns
+    if columns is not None and (not history.timed or 0 <= columns.time[0] < columns.time[-1]):
+        if not split_key or columns.has_keys():
             return history  # whose lines are in order, and numbered
     lines = range(1, len(ops) + 1) if history.lines is None else history.lines
     processes = map(attrgetter("process"), ops)
@@ -371,7 +371,7 @@ def _no_time(time: Any, place: str) -> HistoryError:
 def _ask_for_values(history: History, rows: Iterable[Row], source: str) -> None:
     """Raises HistoryError where no client's op has the field of its value, though some need it: it
     may have another name. `rows` are only looked at where there is no value but null."""
-    if history.sheet is not None or any(op.is_client and op.value is not None for op in history):
+    if history.columns is not None or any(op.is_client and op.value is not None for op in history):
         return
     if all(op.type != OK or op.f in _WITHOUT_VALUE for op in history if op.is_client):
         return

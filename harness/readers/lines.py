@@ -563,12 +563,12 @@ class _Reader:
         (_, b), seen = self._columns["value"], self._columns["observed"]
         fs = tuple(map(str, self._texts["f"].found))
         errors = tuple(self._texts["error"].found)
-        sheet = HistoryColumns(
+        columns = HistoryColumns(
             time, process, types, f, a, b, column["error"], column["key"], seen[0], seen[1],
             fs, errors, others, partner, parts=self._all_parts(),
         )  # fmt: skip
         ops = LazyOps(self._data, self._bounds, None if is_whole else time)
-        return ops, sheet, is_timed
+        return ops, columns, is_timed
 
     def _all_parts(self) -> PartColumns | None:
         if not self._parts:

@@ -43,8 +43,8 @@ def notes(history: History, *, cas_mismatch: bool = False) -> list[str]:
 
 def _ties(history: History) -> int:
     """The operations that are called at a time at which one of another process returns."""
-    if history.sheet is not None:
-        return history.sheet.ties()
+    if history.columns is not None:
+        return history.columns.ties()
     ops, partner = history.ops, history.partner
     ends: dict[int, set[object]] = {}
     for i in history.invoked:
@@ -57,7 +57,8 @@ def repeats_amounts(history: History, amounts: Collection[str]) -> bool | None:
     """Whether operations of these names, which add, are answered with the amount that was added, as
     Jepsen's are, and not with the new number. None where nothing tells: all may be both, as in 1
     and 1, and nobody read a number that only one of them can come to."""
-    if not amounts or (history.sheet is not None and not {*amounts, "txn"} & {*history.sheet.fs}):
+    columns = history.columns
+    if not amounts or (columns is not None and not {*amounts, "txn"} & {*columns.fs}):
         return False
     seen: list[tuple[int, Any]] = []  # with the line of the call
     ended = 0  # the line of the last answer that repeats its amount
@@ -111,8 +112,8 @@ def _is_number(value: Any) -> bool:
 
 def _silent(history: History) -> int:
     """The compare-and-sets that failed and do not say why."""
-    if history.sheet is not None:
-        return history.sheet.silent()
+    if history.columns is not None:
+        return history.columns.silent()
     ops, partner = history.ops, history.partner
     ends = (ops[partner[i]] for i in history.invoked if partner[i] >= 0)
     return sum(
@@ -124,8 +125,8 @@ def _silent(history: History) -> int:
 
 def _gone_on(history: History) -> int:
     """The processes that invoke again after an answer of info."""
-    if history.sheet is not None:
-        return history.sheet.gone_on()
+    if history.columns is not None:
+        return history.columns.gone_on()
     ops, partner = history.ops, history.partner
     lost: set[object] = set()
     gone_on: set[object] = set()

@@ -74,17 +74,17 @@ def assert_same(found: History, wanted: History) -> None:
     assert (found.times, found.in_order) == (wanted.times, wanted.in_order)
     assert found.type_code.tolist() == wanted.type_code.tolist()
     assert found.time.tolist() == wanted.time.tolist()
-    sheet = found.sheet
-    assert sheet is not None
+    columns = found.columns
+    assert columns is not None
     for i, op in enumerate(wanted.ops):
         if not op.is_client:
-            assert sheet.process[i] == -1 and sheet.others[i] == op
+            assert columns.process[i] == -1 and columns.others[i] == op
             continue
-        assert (sheet.process[i], sheet.fs[sheet.f[i]]) == (op.process, op.f)
-        assert pair_of(op.value) == (sheet.a[i], sheet.b[i])
-        assert pair_of(op.observed) == (sheet.seen_a[i], sheet.seen_b[i])
-        assert sheet.errors[sheet.error[i]] == (None if op.error is UNSET else op.error)
-        assert sheet.key[i] == (ABSENT if op.key is UNSET else op.key)
+        assert (columns.process[i], columns.fs[columns.f[i]]) == (op.process, op.f)
+        assert pair_of(op.value) == (columns.a[i], columns.b[i])
+        assert pair_of(op.observed) == (columns.seen_a[i], columns.seen_b[i])
+        assert columns.errors[columns.error[i]] == (None if op.error is UNSET else op.error)
+        assert columns.key[i] == (ABSENT if op.key is UNSET else op.key)
 
 
 def pair_of(it: Any) -> tuple[int, int]:
@@ -189,7 +189,7 @@ def outcome(path: Path, split_key: bool) -> Any:
         found = load(path, split_key=split_key)
     except HistoryError as error:
         return str(error)
-    assert found.sheet is None or len(found.sheet) == len(found)
+    assert found.columns is None or len(found.columns) == len(found)
     return list(found.ops), found.partner, found.invoked, found.times, found.timed, found.in_order
 
 
@@ -233,7 +233,7 @@ def test_a_long_file_is_read_as_columns_and_its_ops_only_where_they_are_looked_a
 ) -> None:
     size = long_file(tmp_path / "x.jsonl")
     history = load(tmp_path / "x.jsonl")
-    assert history.sheet is not None
+    assert history.columns is not None
     assert len(history) == len(history.ops) == size
     assert history.ops[-1] == history.ops[size - 1] and history.ops[3].value == 1
     assert [op.index for op in history.ops[:5]] == list(range(5))
@@ -256,7 +256,7 @@ def test_a_long_file_of_others_is_read_as_columns_too(
             rest = {name: it for name, it in row.items() if name not in left_out}
             file.write(json.dumps(rest) + "\n")
     theirs = load(path)
-    assert theirs.sheet is not None
+    assert theirs.columns is not None
     assert theirs.timed == ("time" not in left_out)
     assert theirs.ops[5] == ours.ops[5] and theirs.ops == ours.ops
 
@@ -267,11 +267,11 @@ def test_values_of_a_long_file_are_split_where_they_hold_keys(tmp_path: Path) ->
     with pytest.raises(HistoryError, match=r"x\.jsonl:1: the value should be"):
         load(path, split_key=True)
     path.write_text(path.read_text().replace('"value":', '"value":[5,').replace("}", "]}"))
-    assert load(path).sheet is not None
+    assert load(path).columns is not None
     split = load(path, split_key=True)
     assert split.ops[size - 1].key == 5 and split.ops[2].value == 1
     path.write_text(path.read_text().replace("]}", '],"key":6}'))
-    assert load(path, split_key=True).sheet is not None
+    assert load(path, split_key=True).columns is not None
     assert load(path, split_key=True).ops[2].value == [5, 1]
 
 
@@ -299,9 +299,9 @@ def test_what_is_noted_of_columns_is_what_is_noted_of_lines(seeds: Seeds) -> Non
     for seed in seeds(60):
         ops = plain_ops(random.Random(seed), size=seed % 20 + 1)
         found = read(b"".join(map(encode, ops)))
-        assert found is not None and found.sheet is not None
+        assert found is not None and found.columns is not None
         assert notes(found) == notes(History(ops))
-        assert found.sheet.has_ok() == any(op.type == OK and op.is_client for op in ops)
-        said.add((found.sheet.ties() > 0, found.sheet.gone_on() > 0, found.sheet.has_ok()))
+        assert found.columns.has_ok() == any(op.type == OK and op.is_client for op in ops)
+        said.add((found.columns.ties() > 0, found.columns.gone_on() > 0, found.columns.has_ok()))
     assert {gone for _, gone, _ in said} == {False, True}
     assert {ties for ties, _, _ in said} == {ok for _, _, ok in said} == {False, True}

@@ -62,10 +62,10 @@ def test_columns_say_what_lines_say(
         for line in lines:
             line["value"] = with_numbers(line["value"])
         text = "".join(json.dumps(line, separators=separators) + "\n" for line in lines)
-        columns = from_lines(text, tmp_path)
-        assert columns.sheet is not None and columns.sheet.parts is not None
-        plain = History(list(columns.ops))
-        asked, also = parts(columns), parts(plain)
+        read = from_lines(text, tmp_path)
+        assert read.columns is not None and read.columns.parts is not None
+        plain = History(list(read.ops))
+        asked, also = parts(read), parts(plain)
         assert told(asked) == told(also)
         came, too = observed(asked), observed(also)
         assert [(f.name, f.read) for f in came.flaws] == [(f.name, f.read) for f in too.flaws]
@@ -79,9 +79,9 @@ def test_reads_alone_say_whether_keys_hold_lists(
     monkeypatch.setattr(reading, "LONG", 0)
     line = '{"index":%d,"time":%d,"type":"%s","process":0,"f":"txn","value":[["r",1,%s]]}\n'
     text = line % (0, 0, "invoke", "null") + line % (1, 1, "ok", answer)
-    columns = from_lines(text, tmp_path)
-    asked = parts(columns)
-    assert told(asked) == told(parts(History(list(columns.ops))))
+    read = from_lines(text, tmp_path)
+    asked = parts(read)
+    assert told(asked) == told(parts(History(list(read.ops))))
     assert asked.over_lists == (answer != "1")
 
 
@@ -109,7 +109,7 @@ def test_an_answer_to_something_else_is_named_with_its_line(
     monkeypatch.setattr(reading, "LONG", 0)
     row = '{"process":0,"type":"%s","f":"txn","value":%s}\n'
     history = from_lines(row % ("invoke", asked) + row % ("ok", answer), tmp_path)
-    assert history.sheet is not None
+    assert history.columns is not None
     with pytest.raises(Unfit) as error:
         parts(history)
     assert error.value.at == 1
