@@ -8,8 +8,8 @@ takes for it, estimated from the size of the input and never from a clock. There
 machine code is used once Python has spent as much as it costs to get that code. That is COMPILING
 the first time on a machine, and LOADING after that, which all kernels pay together.
 
-WEAKLINK_COMPILE=always or =never in the environment takes the place of the rule, for tests and
-measurements. Within a process, set `MODE`.
+WEAKLINK_COMPILE=always or =never in the environment takes the place of the rule. Within a process,
+set `MODE`.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ def _code(kernel: Kernel, types: tuple[Any, ...]) -> Kernel:
         config: Any = numba.config
         was, config.CACHE_DIR = config.CACHE_DIR, str(folder)
         try:
-            with compiling(is_long=not folder.exists()):
+            with compiling(is_long=not _has_code(folder)):
                 return njit(types, cache=True)(kernel)
         except Exception:  # a damaged file may raise anything, and a disk may be full
             shutil.rmtree(folder, ignore_errors=True)
@@ -139,8 +139,8 @@ def _code(kernel: Kernel, types: tuple[Any, ...]) -> Kernel:
 
 @cache
 def _register(part: Kernel) -> None:
-    """Let machine code call a part. Its code is copied into the caller's: Numba counts references
-    to every array that is passed in a call, which takes longer than most parts do."""
+    """Let machine code call a part. Its code is copied into the caller's, since Numba counts
+    references to every array that a call passes. With calls, a search takes twice as long."""
     from numba.extending import register_jitable
 
     register_jitable(forceinline=True)(part)
@@ -158,7 +158,11 @@ def _without_local_settings() -> Any:
 @cache
 def _is_on_disk(kernel: Kernel) -> bool:
     folder = _folder(kernel)
-    return folder is not None and any(folder.rglob("*.nbc"))
+    return folder is not None and _has_code(folder)
+
+
+def _has_code(folder: Path) -> bool:
+    return any(folder.rglob("*.nbc"))
 
 
 def _folder(kernel: Kernel) -> Path | None:

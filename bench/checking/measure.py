@@ -242,12 +242,12 @@ def _alone(path: Path, model: str) -> Measured:
     return Measured(verdict, cause, ", ".join(algorithms), 0.0, ms, 1, mb)
 
 
-# What it takes to start, in seconds: importing the checker, compiling the kernels that pay, and
-# using them again.
+# What it takes to start, in seconds: importing the checker, compiling all kernels of registers, and
+# loading them again. A check compiles only what pays, so the first figure is its worst case.
 
 RUNS = 5
 
-NEEDS = (  # histories of a register, some of them too hard for plain Python
+NEEDS = (  # histories that between them need every kernel of a register
     Shape(10_000, 20),
     Shape(10_000, 20, cas=True),
     Shape(10_000, 50, values=5),
@@ -311,7 +311,7 @@ def _python(*words: str, cache: Path | None = None) -> str:
     environment = dict(os.environ)
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     if cache is not None:
-        environment["NUMBA_CACHE_DIR"] = str(cache)
+        environment |= {"NUMBA_CACHE_DIR": str(cache), "WEAKLINK_COMPILE": "always"}
     done = subprocess.run(
         [sys.executable, *words], capture_output=True, text=True, check=True, env=environment
     )

@@ -197,24 +197,27 @@ for _ in range(2):
     assert len(list((tmp_path / "weaklink-kernels").rglob("*.nbc"))) == 3
 
 
-def test_for_little_to_do_numba_is_not_even_imported(tmp_path: Path) -> None:
+def test_an_easy_history_does_not_even_import_numba_where_nothing_was_compiled(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "little.py").write_text("""
 import sys
 from weaklink import Op, check
 
-def judge(model, puts, values):
+def judge(model, puts, values, count):
     ops = []
-    for i in range(1_000):
+    for i in range(count):
         f = puts if i % 2 == 0 else {"push": "pop", "write": "read"}[puts]
         for at, type_ in enumerate(("invoke", "ok")):
             value = i // 2 % values if f == puts or at else None
             ops.append(Op(2 * i + at, 2 * i + at, i % 3, type_, f, value))
     return check(ops, model).verdict
 
-print(judge("stack", "push", 500), judge("register", "write", 500), judge("register", "write", 3))
+print(judge("stack", "push", 500, 1_000))
+print(judge("register", "write", 10_000, 20_000), judge("register", "write", 3, 20_000))
 print("numba" in sys.modules)
 """)
-    assert python(tmp_path, "little.py") == "valid valid valid\nFalse\n"
+    assert python(tmp_path, "little.py") == "valid\nvalid valid\nFalse\n"
 
 
 def test_only_one_file_knows_numba_and_only_its_public_names() -> None:
