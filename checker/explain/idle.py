@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from weaklink.checker.encode.tasks import Task
+from weaklink.checker.encode.tasks import Task, classes
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, tag
 
-MOST_TASKS = 3_000
+MOST_DISTINCT = 3_000  # distinct operations; the work grows with the square of their number
 
 
 def without_idle(
     model: Model, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int] = ()
 ) -> list[Task]:
     """The tasks without those of unknown outcome, or of `optional` (by `at`), that no order from
-    one of `starts` can gain from. All stay if they are very many, or if the model does not say
+    one of `starts` can gain from. All stay if very many are distinct, or if the model does not say
     what kinds its operations are of.
 
     An operation is optional where its outcome is not known, or not looked at. It may be left out of
@@ -38,7 +38,7 @@ def without_idle(
 
     Dropping some may bare others, hence the loop.
     """
-    if len(tasks) > MOST_TASKS or not model.defines(Model.kind):
+    if not model.defines(Model.kind) or len(classes(tasks)[0]) > MOST_DISTINCT:
         return list(tasks)
     out = {task.at for task in tasks if not task.must or task.at in optional}
     left = [t for t in tasks if t.at not in out or _kind(model, t) != OBSERVER]

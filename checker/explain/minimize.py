@@ -27,7 +27,7 @@ from weaklink.checker.fewest import fewest
 from weaklink.harness.contracts.checker import Budget
 
 FEW = 300  # tasks of a history that is short enough to be told from its beginning
-MOST_NEAR = 3_000  # tasks after a cut, for the relaxed search
+MOST_NEAR = 3_000  # tasks with an answer after a cut, for the relaxed search
 MOST_KEPT, MOST_ANCHORED = 40, 12  # tasks that are added to a core, and to one with an anchor
 MOST_PAIRS = 150  # of operations before the last one, and again of those that overlap it
 LOOKS = 20_000  # configurations looked at for all pairs, and again for all anchors
@@ -77,7 +77,7 @@ class Hunt:
         cores: list[Core] = []
         looks = 0
         for cut, given in guesses:
-            if not cut.starts or len(cut.tasks) > MOST_NEAR or self._budget.expired():
+            if not cut.starts or len(cut.sure) > MOST_NEAR or self._budget.expired():
                 break
             search = self._search(cut)
             added: list[Task] = []
@@ -98,7 +98,7 @@ class Hunt:
         with suppress(Unsure):
             while not self._budget.expired():
                 cut = self._cuts.at(tasks[place - calls].call if calls <= place else -1)
-                if len(cut.tasks) > MOST_NEAR:
+                if len(cut.sure) > MOST_NEAR:
                     break
                 search = self._search(cut)
                 if cut.starts and self._contradict(search, given, added, MOST_KEPT):

@@ -253,6 +253,13 @@ def test_the_values_that_are_named_and_no_others_could_have_been_read(
     assert told > seeds.cases / 40
 
 
+def test_thousands_of_writes_without_an_answer_do_not_get_into_the_core() -> None:
+    open_ = [unanswered(2 * i, 10 + i, "write", 5) for i in range(3_100)]
+    writes = [ok(7_000 + 2 * i, 7_001 + 2 * i, 0, "write", i % 2) for i in range(50)]
+    anomaly = explained(merged(*open_, *writes, ok(8_000, 8_001, 1, "read", 0)))
+    assert (len(anomaly.core), anomaly.more, anomaly.verified) == (2, 0, True)
+
+
 def test_other_models_are_explained_too() -> None:
     held = explained(merged(ok(0, 1, 0, "acquire", None), ok(2, 3, 1, "acquire", None)), Mutex)
     assert held.sentence == (
