@@ -207,12 +207,14 @@ def test_links_and_pictures_lead_somewhere(page: Path) -> None:
         assert not anchor or anchor in anchors(target), link
 
 
-def test_pages_that_code_and_messages_name_exist() -> None:
+def test_files_that_code_and_pages_name_exist() -> None:
     rooms = "harness checker workloads nemesis systems src bench plans tests .github".split()
     files = [path for room in rooms for path in (ROOT / room).rglob("*") if path.is_file()]
-    for file in [*files, ROOT / "Makefile", *PAGES]:
-        if file.suffix in (".py", ".yaml", ".yml", ".md", ""):
-            for named in re.findall(
-                r"(?<![\w/])docs/[\w./-]+\.(?:md|png|py|yaml)", file.read_text()
-            ):
-                assert (ROOT / named).exists(), f"{file}: {named}"
+    path = r"(?<![\w/])(?:docs/[\w./-]+\.(?:md|png|py|yaml)|(?:checker|harness)/[\w/]+\.py)"
+    assert not [
+        f"{file}: {named}"
+        for file in [*files, ROOT / "Makefile", *PAGES]
+        if file.suffix in (".py", ".yaml", ".yml", ".md", "")
+        for named in re.findall(path, file.read_text())
+        if not (ROOT / named).exists()
+    ]

@@ -96,6 +96,29 @@ def test_rooms_import_only_what_they_may() -> None:
         assert ours <= MAY_IMPORT[parts[0]], path
 
 
+JUDGE = """
+    wording fewest spans budget processes model calls violation models compiled
+    encode search exact decide explain online watcher linearizable first_value check
+    staleness promises revisions run recipes workloads transactions zookeeper etcd
+""".split()  # the files and folders of checker/: each imports only those before it
+
+
+def test_imports_in_the_checker_go_one_way() -> None:
+    for name, path in MODULES.items():
+        if name.startswith("weaklink.checker."):
+            allowed = JUDGE[: JUDGE.index(name.split(".")[2]) + 1]
+            for other in imported(path):
+                if other.startswith("weaklink.checker."):
+                    assert other.split(".")[2] in allowed, f"{path} imports {other}"
+
+
+def test_one_file_knows_numba_and_only_its_public_names() -> None:
+    known = {
+        (path.name, name) for path in FILES for name in imported(path) if name.startswith("numba")
+    }
+    assert known == {("compiled.py", "numba"), ("compiled.py", "numba.extending")}
+
+
 def test_no_module_imports_itself_by_way_of_others() -> None:
     graph = nx.DiGraph(
         (name, other)
