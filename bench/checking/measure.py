@@ -242,8 +242,8 @@ def _alone(path: Path, model: str) -> Measured:
     return Measured(verdict, cause, ", ".join(algorithms), 0.0, ms, 1, mb)
 
 
-# What it takes to start, in seconds: importing the checker, compiling all kernels of registers, and
-# loading them again. A check compiles only what pays, so the first figure is its worst case.
+# What it takes to start, in seconds: importing the checker, and the first checks of a process.
+# These compile only what pays; to compile all kernels of registers is their worst case.
 
 RUNS = 5
 
@@ -261,10 +261,7 @@ from weaklink import check
 begun = time.perf_counter()
 for path in sys.argv[1:]:
     assert check(path, "cas-register", explain=False).verdict in ("valid", "invalid")
-first = time.perf_counter()
-for path in sys.argv[1:]:
-    check(path, "cas-register", explain=False)
-print((first - begun) - (time.perf_counter() - first))
+print(time.perf_counter() - begun)
 """
 
 
@@ -277,7 +274,7 @@ class Start(Struct, frozen=True):
 
 
 def starts() -> Iterator[Start]:
-    """The figures: medians, but of compiling."""
+    """The figures: medians, but of first uses."""
     yield Start("import weaklink", _import(), 0.3)
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -286,7 +283,8 @@ def starts() -> Iterator[Start]:
             paths.append(str(folder / f"{i}.jsonl"))
             dump_jsonl(generate(shape).ops(), Path(paths[-1]))
         cache = folder / "cache"
-        yield Start("first use: kernels loaded and compiled", _use(paths, cache), 10.0)
+        yield Start("first use: nothing is compiled yet", _use(paths, cache), 10.0)
+        yield Start("all kernels of registers compiled", _use(paths, cache, "always"), 30.0)
         later = median(_use(paths, cache) for _ in range(3))
         yield Start("later use: kernels loaded", later, 1.0)
 
@@ -300,18 +298,16 @@ def _import() -> float:
     return median(float(_python("-c", code)) for _ in range(RUNS))
 
 
-def _use(paths: list[str], cache: Path) -> float:
-    """Seconds that the first checks of a process take over the second ones."""
-    return float(_python("-c", USE, *paths, cache=cache))
+def _use(paths: list[str], cache: Path, mode: str = "") -> float:
+    """Seconds that the first checks of a process take."""
+    return float(_python("-c", USE, *paths, NUMBA_CACHE_DIR=str(cache), WEAKLINK_COMPILE=mode))
 
 
-def _python(*words: str, cache: Path | None = None) -> str:
+def _python(*words: str, **settings: str) -> str:
     """What a Python prints, which keeps the bytecode of modules as it does where nobody forbids
     it (else it would make that of NumPy and Numba once more, which takes a second)."""
-    environment = dict(os.environ)
+    environment = {**os.environ, **settings}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    if cache is not None:
-        environment |= {"NUMBA_CACHE_DIR": str(cache), "WEAKLINK_COMPILE": "always"}
     done = subprocess.run(
         [sys.executable, *words], capture_output=True, text=True, check=True, env=environment
     )
