@@ -60,8 +60,13 @@ def text_states(classes: Any, names: Any, chars: Any, bounds: Any, most: int) ->
         _add(live, table, state, 0, -state)  # no text is as long as the dark one
     n = DARK + 1
     told = np.empty((count, 2), np.int32)  # the state that a class saw, and that it compared with
+    added, appends = np.empty((count, 3), np.int64), 0  # each append's class, begin and size
     for c in range(count):
         f = classes[F, c]
+        if f == names[_APPEND]:
+            begin, end = _span(bounds, classes[A, c])
+            added[appends, 0], added[appends, 1], added[appends, 2] = c, begin, end - begin
+            appends += 1
         for i in range(2):
             code, own = (classes[C, c], names[_GET]) if i == 0 else (classes[A, c], names[_CAS])
             is_told = (f == own or f == names[_REFUSED]) and (i == 1 or classes[D, c] == ABSENT)
@@ -74,13 +79,12 @@ def text_states(classes: Any, names: Any, chars: Any, bounds: Any, most: int) ->
                 told[c, i] = EMPTY  # null is the empty text, but not where it was refused
     state = 0
     while state < n <= room:
-        for c in range(count):
-            if classes[F, c] == names[_APPEND]:
-                begin, end = _span(bounds, classes[A, c])
-                start, cut = live[state, 0], live[state, 1] - (end - begin)
-                if cut >= start and _is_same(chars, cut, begin, end - begin):
-                    before = _learn(chars, live, table, n, start, cut)
-                    table[before, c], n = state, max(n, before + 1)
+        start, stop = live[state, 0], live[state, 1]
+        for i in range(appends):
+            c, begin, size = added[i, 0], added[i, 1], added[i, 2]
+            if stop - size >= start and _is_same(chars, stop - size, begin, size):
+                before = _learn(chars, live, table, n, start, stop - size)
+                table[before, c], n = state, max(n, before + 1)
         state += 1
     n = n if n <= room else 0
     kinds, landing = np.empty(count, np.int32), np.empty(count, np.int32)
@@ -112,8 +116,9 @@ def _span(bounds: Any, code: int) -> tuple[int, int]:
 
 
 def _is_same(chars: Any, a: int, b: int, size: int) -> bool:
-    """Whether the same bytes stand at two places. Texts of one key mostly differ at their ends."""
-    while size > 0 and chars[a + size - 1] == chars[b + size - 1]:
+    """Whether the same bytes stand at two places. Texts of one key mostly differ near their ends.
+    Machine code is faster with an index that cannot be negative."""
+    while size > 0 and chars[np.uint64(a + size - 1)] == chars[np.uint64(b + size - 1)]:
         size -= 1
     return size == 0
 
