@@ -6,7 +6,8 @@ may call other such functions, its *parts*. Neither has a decorator, and only th
 Whoever calls a kernel says how much *work* the call is: about how many microseconds plain Python
 takes for it, estimated from the size of the input and never from a clock. There is one rule:
 machine code is used once Python has spent as much as it costs to get that code. That is COMPILING
-the first time on a machine, and LOADING after that, which all kernels pay together.
+the first time on a machine, and LOADING after that, which all kernels pay together. Towards
+COMPILING also counts what earlier processes would have saved with the code.
 
 WEAKLINK_COMPILE=always or =never in the environment takes the place of the rule. Within a process,
 set `MODE`.
@@ -14,6 +15,7 @@ set `MODE`.
 
 from __future__ import annotations
 
+import atexit
 import os
 import shutil
 import sys
@@ -54,7 +56,9 @@ def pays(kernel: Kernel, work: int) -> bool:
     if kernel in _in_use:
         return True
     _work[kernel] += work
-    return _work[kernel] >= COMPILING or (_work.total() >= LOADING and _is_on_disk(kernel))
+    if _work.total() < LOADING:
+        return False
+    return _is_on_disk(kernel) or _work[kernel] + _earlier_work(kernel) >= COMPILING
 
 
 def may_pay(work: int) -> bool:
@@ -159,6 +163,25 @@ def _without_local_settings() -> Any:
 def _is_on_disk(kernel: Kernel) -> bool:
     folder = _folder(kernel)
     return folder is not None and _has_code(folder)
+
+
+@cache
+def _earlier_work(kernel: Kernel) -> int:
+    """What earlier processes would have saved if the kernel's code had been on disk."""
+    with suppress(OSError, ValueError):
+        if folder := _folder(kernel):
+            return sum(map(int, (folder / "work").read_text().split()))
+    return 0
+
+
+@atexit.register
+def _keep_work() -> None:
+    for kernel, work in _work.items():
+        if kernel and work > LOADING and kernel not in _in_use and (folder := _folder(kernel)):
+            with suppress(OSError):
+                folder.mkdir(exist_ok=True)
+                with (folder / "work").open("a") as file:
+                    file.write(f"{work - LOADING}\n")
 
 
 def _has_code(folder: Path) -> bool:

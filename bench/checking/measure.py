@@ -284,7 +284,7 @@ def starts() -> Iterator[Start]:
             dump_jsonl(generate(shape).ops(), Path(paths[-1]))
         cache = folder / "cache"
         yield Start("first use: nothing is compiled yet", _use(paths, cache), 10.0)
-        yield Start("all kernels of registers compiled", _use(paths, cache, "always"), 30.0)
+        yield Start("all kernels of registers compiled", _use(paths, cache, "always"), 10.0)
         later = median(_use(paths, cache) for _ in range(3))
         yield Start("later use: kernels loaded", later, 1.0)
 

@@ -48,7 +48,7 @@ def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Restart
     def forget() -> None:
         monkeypatch.setattr(compiled, "_work", Counter())
         monkeypatch.setattr(compiled, "_in_use", set())
-        for name in ("machine_code", "_code", "_is_on_disk", "_root", "_reached"):
+        for name in ("machine_code", "_code", "_is_on_disk", "_earlier_work", "_root", "_reached"):
             getattr(compiled, name).cache_clear()
 
     monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
@@ -70,6 +70,18 @@ def heard() -> Iterator[list[bool]]:
 def test_a_kernel_is_compiled_once_python_has_spent_what_that_costs(restart: Restart) -> None:
     assert [pays(_next, COMPILING // 2) for _ in range(2)] == [False, True]
     assert not pays(_second, 1)
+
+
+def test_what_earlier_processes_would_have_saved_counts_towards_compiling(restart: Restart) -> None:
+    def process(work: int) -> bool:
+        restart()
+        is_compiled = pays(_next, work)
+        compiled._keep_work()
+        return is_compiled
+
+    assert not any(process(LOADING) for _ in range(2 * COMPILING // LOADING))
+    assert [process(COMPILING // 2) for _ in range(3)] == [False, False, True]
+    assert not process(1)
 
 
 def test_code_on_disk_is_loaded_once_all_kernels_together_have_spent_what_that_costs(
