@@ -80,16 +80,19 @@ def number_of(row: tuple[int, ...], count: int, known: Any, rows: Ints, spots: I
         if number == count:
             rows += row
         return number
-    width, mask = len(row), len(spots) - 1
-    spot = hash(row) & mask
-    while spots[spot] >= 0:
-        is_same = True
-        for i in range(width):
-            is_same &= rows[spots[spot] * width + i] == row[i]
-        if is_same:
-            return spots[spot]
-        spot = (spot + 1) & mask
-    spots[spot] = count
+    width, mask, mixed = len(row), len(spots) - 1, 0
     for i in range(width):
-        rows[count * width + i] = row[i]
-    return count
+        mixed = (mixed << 13) ^ (mixed >> 51) ^ row[i]
+    spot, number = hash((mixed,)) & mask, -1
+    while number < 0:
+        spot = (spot + 1) & mask
+        number = spots[spot]
+        if number < 0:
+            number = spots[spot] = count
+            for i in range(width):
+                rows[count * width + i] = row[i]
+        else:
+            at = number * width
+            for i in range(width):
+                number = number if rows[at + i] == row[i] else -1
+    return number

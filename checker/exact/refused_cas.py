@@ -65,7 +65,7 @@ from typing import NamedTuple
 from weaklink.checker.encode.arrays import Ints, Speed
 from weaklink.checker.encode.tasks import CAS, FOREVER, NOTHING, REFUSED, WRITE
 from weaklink.checker.encode.values import INITIAL, Columns
-from weaklink.checker.exact.blocks import NEEDED, UNNEEDED, UNWRITTEN, Blocks, called_by
+from weaklink.checker.exact.blocks import NEEDED, UNNEEDED, Blocks, called_by
 
 MOST = 2000  # configurations at a time
 LOOKS = 20_000_000  # comparisons of configurations in all: about a second of machine code
@@ -101,7 +101,7 @@ class Epoch(NamedTuple):
 
 class Configuration(NamedTuple):
     """A state of the search. `used` counts the plain writes that are spent. The other spent blocks
-    are in the list of its Front, from place `first` to before `last`."""
+    are in a list that all share, `spent`, from place `first` to before `last`."""
 
     here: Epoch
     since: int
@@ -111,13 +111,7 @@ class Configuration(NamedTuple):
     last: int
 
 
-class Front(NamedTuple):
-    """The configurations at one time, and the blocks that they have spent."""
-
-    all: list[Configuration]
-    spent: list[Block]
-
-
+Front = list[Configuration]  # all that there are at one time
 Ways = list[tuple[Epoch, int]]  # in which a configuration goes on: where to, and how
 
 
@@ -155,9 +149,9 @@ def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) 
     """Go through the returns, comparing configurations at most `looks` times."""
     spans = _prepare(tasks, end, blocks, events)
     epoch = _epoch(INITIAL, INITIAL, tasks, blocks, events)
-    front = Front([Configuration(epoch, -1, -1, 0, 0, 0)], [epoch.block])
-    after, ways = Front(front.all[:0], front.spent[:0]), [(epoch, KEEP)]
-    ready, plain, called = front.spent[:0], front.spent[:0], 0
+    front, spent = [Configuration(epoch, -1, -1, 0, 0, 0)], [epoch.block]
+    after, ways = front[:0], [(epoch, KEEP)]
+    ready, plain, called = spent[:0], spent[:0], 0
     for cut, last in spans:
         for now in range(max(cut, 0), last + 1):
             i = events.task[now]
@@ -166,42 +160,47 @@ def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) 
             value = tasks.new[i] if tasks.new[i] >= 0 else tasks.old[i]
             epoch = _epoch(value, blocks.block[value], tasks, blocks, events)
             asked = tasks.call[i] if tasks.kind[i] == REFUSED else -1
-            if now != cut and not _moves(front, epoch, asked):
+            if now != cut and not _moves(front, spent, epoch, asked):
                 continue
             if asked >= 0:
                 called = _get_ready(ready, plain, called, now, tasks, blocks, events)
-            after.all.clear()
-            after.spent.clear()
-            for c in front.all:
+            old = len(spent)
+            after.clear()
+            for c in front:
                 ways.clear()
                 if now == cut:
                     ways.append((epoch, LEAVE))
                 elif asked < 0:
-                    _start(ways, c, front, epoch, now)
+                    _start(ways, c, spent, epoch, now)
                 elif c.here.value != value or c.since > asked:
                     ways.append((c.here, KEEP))
                 elif c.here.earliest < now:
                     _follow(ways, c.here, now, tasks, blocks, events)
-                    for first in _others(c, front, ready, plain, now):
+                    for first in _others(c, spent, ready, plain, now):
                         other = _epoch(first, first, tasks, blocks, events)
                         ways.append((other, LEAVE))
                 for to, how in ways:
-                    looks -= len(after.all)
-                    _insert(_moved(c, front, to, how, after, now), after, now)
-                if len(after.all) >= MOST or looks < 0:
+                    looks -= len(after)
+                    _insert(_moved(c, to, how, spent, now), after, spent, now)
+                if len(after) >= MOST or looks < 0:
                     return GAVE_UP
-            if len(after.all) == 0:
+            if len(after) == 0:
                 return STUCK
             front, after = after, front
+            if old > MOST:  # forget what earlier fronts had spent
+                del spent[:old]
+                for k, (here, since, begun, used, low, high) in enumerate(front):
+                    front[k] = Configuration(here, since, begun, used, low - old, high - old)
     return PLACED
 
 
 def _epoch(value: int, first: int, tasks: Columns, blocks: Blocks, events: Events) -> Epoch:
     """The epoch of a value, in the block that begins with `first`."""
+    call = tasks.call[blocks.writer[value]]  # which nobody asks of the initial value
     return Epoch(
         value,
         _block(first, blocks, events),
-        -1 if value == INITIAL else tasks.call[blocks.writer[value]],
+        call,
         blocks.state[value],
         blocks.place[value],
         blocks.after[value],
@@ -237,7 +236,13 @@ def _prepare(tasks: Columns, end: int, blocks: Blocks, events: Events) -> list[t
             cut = start
         value = new[i] if new[i] >= 0 else old[i]
         if kind[i] == REFUSED:
-            if ret[i] <= end and _matters(value, call[i], ret[i], tasks, blocks, events):
+            writer = blocks.writer[value]
+            is_written = value == INITIAL or 0 <= writer < i
+            if (
+                is_written
+                and ret[i] <= end
+                and _matters(value, call[i], ret[i], blocks, events.late)
+            ):
                 asked = max(asked, ret[i])
                 events.task[ret[i]] = i
                 events.refused[value] = max(events.refused[value], ret[i])
@@ -286,44 +291,39 @@ def _may_come(value: int, call: int, blocks: Blocks) -> None:
     blocks.earliest[value] = blocks.end[value] = call
 
 
-def _matters(
-    value: int, call: int, ret: int, tasks: Columns, blocks: Blocks, events: Events
-) -> bool:
-    """Whether some order of the blocks may forbid a refusal of a value. None does if the value was
-    not written by its call, or if another value is there at some moment of it. That is so if the
-    next one of the chain has to come by then, or a block that comes after this one; or if another
-    block is seen before and after such a moment. As no two are there at once, it is enough to ask
-    for the last one that starts before some rank."""
-    writer, after = blocks.writer[value], blocks.after[value]
-    if blocks.state[value] == UNWRITTEN or (writer >= 0 and tasks.call[writer] > call):
-        return False
-    if after >= 0 and blocks.latest[after] < ret:
-        return False
-    f, s = blocks.start[blocks.block[value]], blocks.end[blocks.block[value]]
-    if f < s:
-        return not (blocks.zone[f + 1] > call or events.late[ret] > s)
-    return not (blocks.zone[ret + 1] > call or events.late[ret] > f)
+def _matters(value: int, call: int, ret: int, blocks: Blocks, late: Ints) -> bool:
+    """Whether some order of the blocks may forbid a refusal of a value that was written by its call.
+
+    None does if another value is there at some moment of the refusal. That is so if the next one of
+    the chain has to come by then, or a block that comes after this one; or if another block is seen
+    before and after such a moment. As no two are there at once, it is enough to ask for the last
+    one that starts before some rank. (With `or` in place of `|`, machine code counts references.)
+    """
+    after, block = blocks.after[value], blocks.block[value]
+    f, s = blocks.start[block], blocks.end[block]
+    is_followed = (after >= 0) & (blocks.latest[after] < ret) | (late[ret] > max(f, s))
+    return not is_followed | (blocks.zone[(f if f < s else ret) + 1] > call)
 
 
 # The ways in which a configuration goes on.
 
 
-def _moves(front: Front, epoch: Epoch, asked: int) -> bool:
+def _moves(front: Front, spent: list[Block], epoch: Epoch, asked: int) -> bool:
     """Whether any configuration has to change where an epoch must have started, or is refused by
     what was called at rank `asked`."""
-    for c in front.all:
+    for c in front:
         if asked >= 0:
             has_to = c.here.value == epoch.value and c.since <= asked
         elif epoch.block.first == c.here.block.first:
             has_to = epoch.place > c.here.place
         else:
-            has_to = epoch.block.start == epoch.latest and not _is_spent(epoch.block, c, front)
+            has_to = epoch.block.start == epoch.latest and not _is_spent(epoch.block, c, spent)
         if has_to:
             return True
     return False
 
 
-def _start(ways: Ways, c: Configuration, front: Front, epoch: Epoch, now: int) -> None:
+def _start(ways: Ways, c: Configuration, spent: list[Block], epoch: Epoch, now: int) -> None:
     """An epoch must have started by now."""
     can = epoch.call < now and epoch.before < now
     if epoch.block.first == c.here.block.first:
@@ -331,7 +331,7 @@ def _start(ways: Ways, c: Configuration, front: Front, epoch: Epoch, now: int) -
             ways.append((c.here, KEEP))
         elif can:
             ways.append((epoch, STEP))
-    elif epoch.block.start < now or _is_spent(epoch.block, c, front):
+    elif epoch.block.start < now or _is_spent(epoch.block, c, spent):
         ways.append((c.here, KEEP))
     else:
         if epoch.block.end < c.begun:
@@ -356,16 +356,16 @@ def _follow(
 
 
 def _others(
-    c: Configuration, front: Front, ready: list[Block], plain: list[Block], now: int
+    c: Configuration, spent: list[Block], ready: list[Block], plain: list[Block], now: int
 ) -> list[int]:
     """The blocks that may come where the epoch that is here must end by now."""
     own, is_last = c.here.block, c.here.after < 0
     others = [
-        b.first for b in ready if is_last and b.first != own.first and not _is_spent(b, c, front)
+        b.first for b in ready if is_last and b.first != own.first and not _is_spent(b, c, spent)
     ]
     used = c.used + (own.plain < now)
     for k in range(c.first, c.last):
-        used += front.spent[k].plain < now
+        used += spent[k].plain < now
     if is_last and used < len(plain):
         others.append(plain[-1].first)
     return others
@@ -391,62 +391,60 @@ def _get_ready(
     return called
 
 
-def _is_spent(block: Block, c: Configuration, front: Front) -> bool:
+def _is_spent(block: Block, c: Configuration, spent: list[Block]) -> bool:
     is_spent = False
     for k in range(c.first, c.last):
-        is_spent |= front.spent[k].first == block.first
+        is_spent |= spent[k].first == block.first
     return is_spent
 
 
-def _moved(
-    c: Configuration, front: Front, to: Epoch, how: int, after: Front, now: int
-) -> Configuration:
-    """What a configuration of `front` becomes in `after`. It forgets what cannot come any more."""
-    used, first = c.used, len(after.spent)
+def _moved(c: Configuration, to: Epoch, how: int, spent: list[Block], now: int) -> Configuration:
+    """What a configuration becomes on one of its ways. It forgets what cannot come any more."""
+    used, first = c.used, len(spent)
     for k in range(c.first, c.last + (how == LEAVE)):
-        block = front.spent[k] if k < c.last else c.here.block
+        block = spent[k] if k < c.last else c.here.block
         if block.plain < now:
             used += 1
         elif block.start > now:
-            after.spent.append(block)
+            spent.append(block)
     since, begun = c.since if how == KEEP else now, now if how == LEAVE else c.begun
-    return Configuration(to, since, begun, used, first, len(after.spent))
+    return Configuration(to, since, begun, used, first, len(spent))
 
 
 # Which configurations are superfluous.
 
 
-def _insert(new: Configuration, front: Front, now: int) -> None:
+def _insert(new: Configuration, front: Front, spent: list[Block], now: int) -> None:
     """Add a configuration unless it is superfluous, and drop those that it makes so."""
-    for c in front.all:
-        if _covers(c, new, front, now):
+    for c in front:
+        if _covers(c, new, spent, now):
             return
     count = 0
-    for c in front.all:
-        if not _covers(new, c, front, now):
-            front.all[count] = c
+    for c in front:
+        if not _covers(new, c, spent, now):
+            front[count] = c
             count += 1
-    del front.all[count:]
-    front.all.append(new)
+    del front[count:]
+    front.append(new)
 
 
-def _covers(a: Configuration, b: Configuration, front: Front, now: int) -> bool:
+def _covers(a: Configuration, b: Configuration, spent: list[Block], now: int) -> bool:
     """Whether b is superfluous beside a."""
     block_a, block_b = a.here.block, b.here.block
     used_a, used_b = a.used + (block_a.plain < now), b.used + (block_b.plain < now)
     if used_a > used_b:
         return False
     for k in range(a.first, a.last):
-        if front.spent[k].first != block_b.first and not _is_spent(front.spent[k], b, front):
+        if spent[k].first != block_b.first and not _is_spent(spent[k], b, spent):
             return False
     if block_a.first == block_b.first:
         if a.here.value == b.here.value:
             return a.begun >= b.begun and a.since >= b.since
         return a.begun >= b.begun and a.here.state == NEEDED and a.here.place < b.here.place
-    can_come = block_a.start > now and block_a.plain >= now and not _is_spent(block_a, b, front)
+    can_come = block_a.start > now and block_a.plain >= now and not _is_spent(block_a, b, spent)
     if can_come or block_a.end > now:
         return False
-    can_follow = used_a < used_b if block_b.plain < now else not _is_spent(block_b, a, front)
+    can_follow = used_a < used_b if block_b.plain < now else not _is_spent(block_b, a, spent)
     if can_follow and block_b.start > now:
         return True
     is_refused = a.here.refused > now and a.here.called > a.since
