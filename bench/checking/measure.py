@@ -65,7 +65,8 @@ def load_kernels() -> None:
     any row, and the processes of the rows have them from here. They use machine code throughout."""
     compiled.MODE = "always"
     for values in (5, None):
-        check(generate(Shape(ops=6_000, clients=3, values=values)).history(), MODELS["register"]())
+        shape = Shape(ops=6_000, clients=3, cas=True, values=values)
+        check(generate(shape).history(), MODELS["cas-register"]())
 
 
 def measure(row: Row, explain: bool = True) -> Measured:

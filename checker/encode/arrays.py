@@ -1,7 +1,7 @@
 """What the kernels of `encode` and `exact` work on: lists in Python, arrays in machine code.
 
 These kernels only take lengths and single members of what they are given, so either will do. Python
-is four times as fast with a list as with an array, and a small check never imports NumPy.
+is four times as fast with a list as with NumPy's array, and a small check never imports NumPy.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def number_of(row: tuple[int, ...], count: int, known: Any, rows: Ints, spots: I
     for i in range(width):
         mixed = (mixed << 13) ^ (mixed >> 51) ^ row[i]
     spot, number = hash((mixed,)) & mask, -1
-    while number < 0:
+    while number < 0:  # with a `return` in it, Numba would count references in every call
         spot = (spot + 1) & mask
         number = spots[spot]
         if number < 0:

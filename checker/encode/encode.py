@@ -91,28 +91,28 @@ def _key(code: int, objects: Objects) -> Any:
 def _meaning(
     coded: CodedLines, model: Model, is_split: bool
 ) -> tuple[list[str], list[str], Meaning]:
-    """The names of what is done; after them the names of what the model must be asked about if it
-    is refused; and what the kernel needs to know. The model is not asked about a register's
+    """The names of classes, the names after them, and what the kernel needs to know. Those after
+    them are of refusals that the model must be asked about. It is not asked about a register's
     compare-and-set, since there may be millions."""
     done = [model.aliases.get(word, word) for word in coded.fs]
     names = [f for f in dict.fromkeys(done) if model.fs is None or f in model.fs]
     place = {f: i for i, f in enumerate(names)}
-    is_register = getattr(model.refused, "__func__", None) is refused_cas
-    asked = names if not is_register and model.defines(Model.refused) else []
+    asked, refused = [], {}
+    if getattr(model.refused, "__func__", None) is refused_cas:
+        names, refused = [*names, "refused"], {"cas": len(names)}
+    elif model.defines(Model.refused):
+        asked, refused = names, {f: len(names) + i for f, i in place.items()}
     fs: list[int] = []
     for f in done:
-        name = place.get(f, -1)
-        refused = (
-            len(names) + 1 + name if asked else len(names) if is_register and f == "cas" else -1
-        )
-        fs += name, refused, _answer(model, f), 0 if f not in model.texts else 1 + (f == "cas")
+        texts = 0 if f not in model.texts else 2 if f == "cas" else 1
+        fs += place.get(f, -1), refused.get(f, -1), _answer(model, f), texts
     tells = [  # a refusal without a reason is a failed comparison if it says what it saw
         int(reason in model.refusals)
         for error in coded.errors
         for reason in (error, DIFFERED if error is None else error)
     ]
     flags = int(model.owned), int(is_split)
-    return [*names, "refused"], asked, Meaning(fs, tells, place.get("cas", -2), *flags)
+    return names, asked, Meaning(fs, tells, place.get("cas", -2), *flags)
 
 
 def _answer(model: Model, f: str) -> int:

@@ -101,14 +101,14 @@ class Epoch(NamedTuple):
 
 class Configuration(NamedTuple):
     """A state of the search. `used` counts the plain writes that are spent. The other spent blocks
-    are in a list that all share, `spent`, from place `first` to before `last`."""
+    are in a list that all share, `spent`, from place `low` to before `high`."""
 
     here: Epoch
     since: int
     begun: int
     used: int
-    first: int
-    last: int
+    low: int
+    high: int
 
 
 Front = list[Configuration]  # all that there are at one time
@@ -187,7 +187,7 @@ def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) 
             if len(after) == 0:
                 return STUCK
             front, after = after, front
-            if old > MOST:  # forget what earlier fronts had spent
+            if old > 32:  # forget what earlier fronts had spent; to do so each time is slow
                 del spent[:old]
                 for k, (here, since, begun, used, low, high) in enumerate(front):
                     front[k] = Configuration(here, since, begun, used, low - old, high - old)
@@ -292,7 +292,7 @@ def _may_come(value: int, call: int, blocks: Blocks) -> None:
 
 
 def _matters(value: int, call: int, ret: int, blocks: Blocks, late: Ints) -> bool:
-    """Whether some order of the blocks may forbid a refusal of a value that was written by its call.
+    """Whether some order of the blocks may forbid a refusal of a value written by its call.
 
     None does if another value is there at some moment of the refusal. That is so if the next one of
     the chain has to come by then, or a block that comes after this one; or if another block is seen
@@ -364,7 +364,7 @@ def _others(
         b.first for b in ready if is_last and b.first != own.first and not _is_spent(b, c, spent)
     ]
     used = c.used + (own.plain < now)
-    for k in range(c.first, c.last):
+    for k in range(c.low, c.high):
         used += spent[k].plain < now
     if is_last and used < len(plain):
         others.append(plain[-1].first)
@@ -393,22 +393,22 @@ def _get_ready(
 
 def _is_spent(block: Block, c: Configuration, spent: list[Block]) -> bool:
     is_spent = False
-    for k in range(c.first, c.last):
+    for k in range(c.low, c.high):
         is_spent |= spent[k].first == block.first
     return is_spent
 
 
 def _moved(c: Configuration, to: Epoch, how: int, spent: list[Block], now: int) -> Configuration:
     """What a configuration becomes on one of its ways. It forgets what cannot come any more."""
-    used, first = c.used, len(spent)
-    for k in range(c.first, c.last + (how == LEAVE)):
-        block = spent[k] if k < c.last else c.here.block
+    used, low = c.used, len(spent)
+    for k in range(c.low, c.high + (how == LEAVE)):
+        block = spent[k] if k < c.high else c.here.block
         if block.plain < now:
             used += 1
         elif block.start > now:
             spent.append(block)
     since, begun = c.since if how == KEEP else now, now if how == LEAVE else c.begun
-    return Configuration(to, since, begun, used, first, len(spent))
+    return Configuration(to, since, begun, used, low, len(spent))
 
 
 # Which configurations are superfluous.
@@ -434,7 +434,7 @@ def _covers(a: Configuration, b: Configuration, spent: list[Block], now: int) ->
     used_a, used_b = a.used + (block_a.plain < now), b.used + (block_b.plain < now)
     if used_a > used_b:
         return False
-    for k in range(a.first, a.last):
+    for k in range(a.low, a.high):
         if spent[k].first != block_b.first and not _is_spent(spent[k], b, spent):
             return False
     if block_a.first == block_b.first:

@@ -11,7 +11,7 @@ import pytest
 
 HERE = Path(__file__).parent
 KERNELS = (  # whose tests ask all kernels
-    "columns", "dive", "kernel", "monitors", "small_keys", "texts", "together", "unique_keys",
+    "columns", "dive", "kernel", "small_keys", "texts", "together", "unique", "unique_keys",
 )  # fmt: skip
 LAST = """
 import numpy as np

@@ -7,11 +7,13 @@ from collections import Counter
 
 import pytest
 from agreement import run
+from certificate import verify
+from generated import REFUSED, Shape, generate
 from oracle import is_legal
 from unique_dice import UniqueDice
 
 from tests.seeds import Seeds
-from weaklink import CasRegister
+from weaklink import CasRegister, check
 from weaklink.checker.encode.tasks import FOREVER, Task, until
 from weaklink.checker.encode.values import Values, prepare
 from weaklink.checker.exact import unique_values
@@ -59,6 +61,15 @@ def test_longer_keys_are_judged_as_a_search_judges_them(
         assert end == (None if said.valid else said.end), tasks
         bad += end is not None
     assert 0.15 < bad / seeds.cases < 0.9
+
+
+@pytest.mark.parametrize("bad", [None, REFUSED])
+def test_refusals_of_many_clients_are_judged_as_certified(bad: str | None) -> None:
+    made = generate(Shape(5_000, 50, cas=True, unknown=0.005, bad=bad))
+    verify(made)
+    result = check(made.history(), CasRegister, explain=False)
+    assert result.verdict == ("invalid" if bad else "valid")
+    assert result.data["algorithms"] == {"unique values": 1}
 
 
 def test_the_operations_of_a_violation_contradict_one_another_alone_and_are_few(
