@@ -1,4 +1,10 @@
-"""Judging the ZooKeeper-like service against what ZooKeeper itself promises, and no more."""
+"""Judging a ZooKeeper-like service by what ZooKeeper itself promises, and no more.
+
+`guarantee` is the checker. It reads the requests (`request`) and the nodes' logs (`log`), and finds
+each write in the log (`place`). `state` replays the log on a `tree` and compares the replies, and
+`watch` the events. Without zxids, `search` looks for an order of the sessions' requests (`chain`).
+`levels` says which consistency model held.
+"""
 
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 

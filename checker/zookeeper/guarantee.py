@@ -1,7 +1,9 @@
-"""The checker `zookeeper`: a history against what ZooKeeper promises, which is not linearizability.
+"""The checker `zookeeper`, and its rules about the order of requests.
 
-Writes are linearizable, each session sees its own operations in its own order, and reads may be
-old, but never older than what their session has seen (Hunt et al., USENIX ATC 2010, section 2.3).
+ZooKeeper promises less than linearizability (Hunt et al., USENIX ATC 2010, section 2.3). Writes are
+linearizable, and each session sees its own operations in its own order. Reads may be old, but never
+older than what their session has seen.
+
 Every reply carries the zxid of the state that it was answered from. With it the one legal order is
 known, and each rule is a sort or one replay of the log.
 """
@@ -18,7 +20,6 @@ from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, 
 from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import Witness, log_rules, witness
-from weaklink.checker.zookeeper.replay import Replay
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
@@ -28,9 +29,11 @@ from weaklink.checker.zookeeper.request import (
     requests,
     shown,
     who,
+    zxid_of,
 )
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison
+from weaklink.checker.zookeeper.tree import Replay
 from weaklink.checker.zookeeper.watch import Watches, watch_rules
 from weaklink.harness.clock import MS, show
 from weaklink.harness.contracts.checker import Budget, Result
@@ -206,7 +209,7 @@ def _real_time(
 ) -> Iterator[Violation]:
     """Z1; `floors` gets, for each sync, the latest of the writes acknowledged before its call."""
     syncs = [r for r in requests if r.kind == SYNC and r.position is not None and r.is_ok]
-    zxids = {r.at: p for p, r in placed} | {r.at: r.position or 0 for r in syncs}
+    zxids = {r.at: p for p, r in placed} | {r.at: zxid_of(r) for r in syncs}
     updates = sorted([*(r for _, r in placed), *syncs], key=lambda r: (r.call, r.at))
     writes = (r for r in updates if r.kind != SYNC and not r.is_unsure)
     last_write, last_sync = (greatest_before(rs, lambda r: zxids[r.at]) for rs in (writes, syncs))
@@ -266,44 +269,41 @@ def _session(
 ) -> Iterator[Violation]:
     top: Request | None = None  # the request with the greatest zxid so far
     newest: Request | None = None  # the same without syncs
-    synced: tuple[Request, Request] | None = None  # a sync, and the write that it must have seen
+    sync: Request | None = None  # the sync that must have seen most
+    synced: Request | None = None  # the latest write that it must have seen
     for r in chain:
-        p = r.position
-        assert p is not None
+        p = zxid_of(r)
         if p < own:
-            words = (
-                f"{who(r)} was answered from zxid {zxid(p)}, but its session was only made at "
-                f"zxid {zxid(own)}"
-            )
-            which = "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
-            did = "client read data" if r.kind == READ else f"{which} was answered"
-            said = f"a {did} from before its session began"
-            yield Violation(Rule(f"{which} older than its session", said, "Z2"), words, r)
-        if synced is not None and r.kind != SYNC and p < (synced[1].position or 0):
-            yield _stale(r, *synced)
-            if newest is not None and _is_back(r, newest):  # that is no matter of real time alone
+            yield _older_than_session(r, own)
+        if sync and synced and r.kind != SYNC and p < zxid_of(synced):
+            yield _stale(r, sync, synced)
+            if newest and _is_back(r, newest):  # that is no matter of real time alone
                 yield _back(r, newest)
-        elif top is not None and _is_back(r, top):
+        elif top and _is_back(r, top):
             yield _back(r, top)
-        if top is None or p >= (top.position or 0):
+        if p >= zxid_of(top):
             top = r
-        if r.kind != SYNC and (newest is None or p >= (newest.position or 0)):
+        if r.kind != SYNC and p >= zxid_of(newest):
             newest = r
-        if r.kind == SYNC and r.is_ok:
-            write = floors.get(r.at)
-            if write is not None and (
-                synced is None or (write.position or 0) > (synced[1].position or 0)
-            ):
-                synced = (r, write)
+        if zxid_of(floors.get(r.at)) > zxid_of(synced):
+            sync, synced = r, floors[r.at]
+
+
+def _older_than_session(r: Request, own: int) -> Violation:
+    words = f"{who(r)} was answered from zxid {zxid(r.position)}, but its session was only made at "
+    which = "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
+    did = "client read data" if r.kind == READ else f"{which} was answered"
+    rule = Rule(f"{which} older than its session", f"a {did} from before its session began", "Z2")
+    return Violation(rule, f"{words}zxid {zxid(own)}", r)
 
 
 def _is_back(r: Request, top: Request) -> bool:
-    p, q = r.position or 0, top.position or 0
+    p, q = zxid_of(r), zxid_of(top)
     return p < q or (p == q and r.kind == WRITE and top.kind != SYNC)
 
 
 def _stale(r: Request, sync: Request, write: Request) -> Violation:
-    p, q = r.position or 0, write.position or 0
+    p, q = zxid_of(r), zxid_of(write)
     gap = show(sync.call - write.ret)
     words = (
         f"{who(r)} was answered from zxid {zxid(p)}, though a sync of its session had come before "
@@ -361,9 +361,11 @@ def ended_early(
     expired = {name: at for name, at in closed.items() if at in log.expired}
     if not expired or not log.timeouts:
         return
-    told = (r for r in requests if r.position is not None)
-    first_reply = first_from(told, lambda r: r.position or 0)
-    for name, write in _last_writes(requests, expired).items():
+    told = [r for r in requests if r.position is not None]
+    first_reply = first_from(told, zxid_of)
+    done = (r for r in told if r.kind == WRITE and zxid_of(r) < expired.get(r.session or "", 0))
+    for name, writes in grouped(done, lambda r: r.session or "").items():
+        write = max(writes, key=lambda r: r.call)
         timeout, seen = log.timeouts.get(name), first_reply(expired[name])
         if timeout is None or seen is None or seen.ret >= write.call + timeout * MS:
             continue
@@ -376,18 +378,3 @@ def ended_early(
             f"{show(seen.ret - write.call)} before"
         )
         yield Violation(EARLY, words, seen, (write,), notes=log.notes(expired[name]))
-
-
-def _last_writes(requests: Sequence[Request], expired: Mapping[str, int]) -> dict[str, Request]:
-    """Of each session that expired, the last called of the writes that were answered from the
-    log."""
-    last: dict[str, Request] = {}
-    for r in requests:
-        if r.kind != WRITE or r.session not in expired or r.position is None:
-            continue
-        assert r.session is not None
-        if r.position < expired[r.session] and (
-            r.session not in last or r.call > last[r.session].call
-        ):
-            last[r.session] = r
-    return last

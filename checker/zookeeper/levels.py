@@ -1,4 +1,4 @@
-"""The strongest model that held, so that "not linearizable" is not all that is said.
+"""Which consistency model a history keeps: the strongest of four, and why not the ones above it.
 
 linearizable > zookeeper (ordered sequential consistency) > sequential > session guarantees > none
 
@@ -14,22 +14,23 @@ from bisect import bisect_right
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
+from operator import itemgetter
 from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.calls import Unfit
-from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.violation import Rule, zxid
 from weaklink.checker.zookeeper.chain import REGISTER, Chains, Registers, chains
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.replay import CHILD, DELETED, Replay
 from weaklink.checker.zookeeper.request import READ, Request, requests, who
 from weaklink.checker.zookeeper.search import MOST_REMEMBERED, sequential
+from weaklink.checker.zookeeper.state import UPDATES
+from weaklink.checker.zookeeper.tree import CHILD, DELETED, Replay
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE
@@ -169,7 +170,6 @@ def _sequential(own: Result, history: History, witness: Witness | None, budget: 
 
 
 REGISTER_READS = frozenset({"read", "cas"})
-NOWHERE = -1
 
 
 def first_stale(witness: Witness) -> str | None:
@@ -183,7 +183,7 @@ def first_stale(witness: Witness) -> str | None:
     always the best one. One sweep over the events, O(n log n), after one replay of the log.
     """
     requests = witness.requests
-    stretches = _Stretches(requests, witness.log)
+    changes = _changes(requests, witness.log)
     written = {r.at: p for p, r in witness.writes}
     events = []
     for r in requests:
@@ -203,8 +203,8 @@ def first_stale(witness: Witness) -> str | None:
                 words = f"what was told before {who(r)} was called is of {zxid(reached)} or later"
                 return f"{words}, and it is at zxid {zxid(own)}"
         elif r.kind == READ:
-            place = stretches.earliest(r, floors[at])
-            if place == NOWHERE:
+            place = _earliest(r, floors[at], changes[r.path or "/", r.f in REGISTER_READS])
+            if place is None:
                 words = f"{who(r)} was told what was right at zxid {zxid(r.position)}"
                 return f"{words}, but {zxid(floors[at])} had been told of before"
             reached = max(reached, place)
@@ -213,57 +213,34 @@ def first_stale(witness: Witness) -> str | None:
     return None
 
 
-class _Stretches:
-    """When which answer was right, by path."""
-
-    def __init__(self, requests: Sequence[Request], log: Log) -> None:
-        paths = {r.path: None for r in requests if r.kind == READ and r.path is not None}
-        replay = Replay(paths)
-        for entry in log.entries:
-            if entry.error is None:
-                replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
-        self._changes = {path: _last(changes) for path, changes in replay.changes.items()}
-        self._data = {
-            path: _last([change for change in changes if change[1] != CHILD])
-            for path, changes in replay.changes.items()
-        }
-
-    def earliest(self, r: Request, floor: int) -> int:
-        """The first zxid from `floor` on at which the answer is right, or NOWHERE."""
-        position = r.position or 0
-        if not r.is_ok and r.last.observed is UNSET and r.f in REGISTER_READS:
-            return min(position, floor)  # it tells nothing
-        changes = (self._data if r.f in REGISTER_READS else self._changes)[r.path or "/"]
-        zxids = [change[0] for change in changes]
-        now = bisect_right(zxids, position)
-        if _is_absent(changes, now, r):
-            return _next_absence(changes, bisect_right(zxids, floor), floor)
-        start = zxids[now - 1] if now else 0
-        end = zxids[now] if now < len(zxids) else FOREVER
-        first = max(start, floor)
-        return first if first < end else NOWHERE
+Changes = Sequence[tuple[int, str]]  # the zxid and the kind of each
 
 
-Changes = Sequence[tuple[int, str]]
+def _changes(requests: Sequence[Request], log: Log) -> dict[tuple[str, bool], Changes]:
+    """The changes of each path that was read: all of them, and (True) those of its data alone.
+    Where a multi made several, only the last one counts."""
+    replay = Replay({r.path for r in requests if r.kind == READ and r.path is not None})
+    for entry in log.entries:
+        if entry.error is None and entry.type in UPDATES:
+            replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
+    return {
+        (path, of_data): [*{z: kind for z, kind in changes if kind != CHILD or not of_data}.items()]
+        for path, changes in replay.changes.items()
+        for of_data in (False, True)
+    }
 
 
-def _last(changes: Changes) -> Changes:
-    """The last change at each zxid, since a multi may make several."""
-    return list({at: (at, change) for at, change in changes}.values())
-
-
-def _is_absent(changes: Changes, now: int, r: Request) -> bool:
-    """Whether the znode is not there after so many changes."""
-    if now:
-        return changes[now - 1][1] == DELETED
-    return r.path != "/"
-
-
-def _next_absence(changes: Changes, now: int, floor: int) -> int:
-    """The first zxid from `floor` on at which it is not there; `now` changes are up to it."""
-    if not now or changes[now - 1][1] == DELETED:
-        return floor
-    return next((at for at, change in changes[now:] if change == DELETED), NOWHERE)
+def _earliest(r: Request, floor: int, changes: Changes) -> int | None:
+    """The first zxid from `floor` on at which the answer to a read is right."""
+    position = r.position or 0
+    if not r.is_ok and r.last.observed is UNSET and r.f in REGISTER_READS:
+        return min(position, floor)  # it tells nothing
+    seen, due = (bisect_right(changes, z, key=itemgetter(0)) for z in (position, floor))
+    if changes[seen - 1][1] == DELETED if seen else r.path != "/":  # the znode was not there
+        if not due or changes[due - 1][1] == DELETED:
+            return floor
+        return next((z for z, kind in changes[due:] if kind == DELETED), None)
+    return None if due > seen else max(floor, changes[seen - 1][0] if seen else 0)
 
 
 GUARANTEES = ("read your writes", "monotonic reads", "monotonic writes", "writes follow reads")
@@ -325,19 +302,19 @@ class _Observed:
     """What each session wrote and saw of each place, in its order."""
 
     def __init__(self, sessions: Chains) -> None:
-        model, writers = sessions.model, sessions.writers()
+        writers = sessions.writers()
         anywhere = {value for place, value in writers if place is None}
         twice = {place for (place, _), links in writers.items() if len(links) > 1}
         self.repeated = len(twice)
         self.phantom: Request | None = None
         self.looks: dict[Hashable, list[list[Look]]] = {}
-        starts_empty = isinstance(model, Registers)
+        starts_empty = isinstance(sessions.model, Registers)
         for chain in sessions.chains:
             by_place: dict[Hashable, list[Look]] = {}
             for link in chain:
                 if not link.must or link.request is None:
                     continue
-                shown = model.shown(link.act)
+                shown = link.shown
                 if shown is not None and shown[0] not in twice and shown[1] not in anywhere:
                     if shown[1] is None and not starts_empty:
                         continue
@@ -345,7 +322,7 @@ class _Observed:
                         self.phantom = self.phantom or link.request
                     version = INITIAL if shown[1] is None else shown[1]
                     by_place.setdefault(shown[0], []).append(Look(False, version))
-                for place, value in model.written(link.act):
+                for place, value in link.written:
                     if place is not None and place not in twice:
                         by_place.setdefault(place, []).append(Look(True, value))
             for place, looks in by_place.items():

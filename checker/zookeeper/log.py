@@ -1,5 +1,7 @@
-"""The committed log, put together from what every node held at the end of a run; and what a history
-of others must have for its log and requests to be read."""
+"""The committed log, merged from the logs that the nodes held at the end of a run.
+
+`ask_for_fields` checks that a history which others recorded has what the rules need.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where each write is in the log: what was acknowledged must be there, what was refused must not.
+"""Finds each write in the log: an acknowledged one must be there, and a refused one must not.
 
 Z2 a write that was lost takes with it all that its session had issued after it by the time it was
    told so (FIFO client order with several requests outstanding, paper section 2.3).
@@ -17,12 +17,13 @@ from weaklink.checker import wording
 from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import FIELDS, Entry, Log, merge, plain
 from weaklink.checker.zookeeper.request import AT_ITS_PLACE, WRITE, Asked, Request, last_line, who
+from weaklink.checker.zookeeper.tree import flags_of, parts_of
 from weaklink.harness.history import History
 from weaklink.harness.op import code_of
 
 TYPES = {"write": ("create", "setData"), "cas": ("create", "setData"), "close": ("closeSession",)}
 CERTAIN = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})
-NEVER_DONE = AT_ITS_PLACE | {"unavailable", "no-children-for-ephemerals"}
+NEVER_DONE = AT_ITS_PLACE | {"unavailable"}
 
 LOST = Rule("acknowledged write lost", "an acknowledged write was lost", "Z8")
 PASSED_OVER = Rule(
@@ -163,21 +164,17 @@ def _same_value(r: Request, entry: Entry) -> bool:
         return True
     if entry.type not in TYPES.get(r.f, (r.f,)):
         return False
-    if r.f not in ("write", "cas") and r.value == entry.value:
-        return True
-    asked, held = plain(r.value), plain(entry.value)
     if r.f in ("write", "cas"):
-        return bool(held[:2] == [r.path, asked if r.f == "write" else asked[1]])
-    if r.f == "create":
-        return _flagged(asked) == _flagged(held)
-    if r.f == "multi":
-        return [_flagged(o) for o in asked] == [_flagged(o) for o in held]
-    return bool(asked == held)
+        return bool(
+            plain(entry.value[:2]) == [r.path, plain(r.value[1] if r.f == "cas" else r.value)]
+        )
+    return bool(r.value == entry.value) or _in_full(r.f, r.value) == _in_full(r.f, entry.value)
 
 
-def _flagged(value: list[object]) -> list[object]:
-    """A create without flags is one with none."""
-    return value[:-1] if value and value[-1] == "" else value
+def _in_full(type_: str, value: object) -> object:
+    """The operations of an update as plain data, each create with its flags."""
+    parts = parts_of(type_, value)
+    return plain([(f, *p[:2], flags_of(p)) if f == "create" else (f, *p) for f, p in parts])
 
 
 def log_rules(known: Witness) -> Iterator[Violation]:

@@ -1,4 +1,4 @@
-"""What clients asked of the service and were told, as the rules of its guarantee look at it."""
+"""A client's request to a ZooKeeper-like service and its answer, and the words for one."""
 
 from __future__ import annotations
 
@@ -149,6 +149,11 @@ def _request(at: int, op: Op, j: int, done: Op | None) -> Request:
     return Request(
         op, done, at, j, op.f, kind, op.value, op.time, ret, code, node, session, seq, position
     )
+
+
+def zxid_of(r: Request | None) -> int:
+    """The zxid that a request was told; 0 where there is none."""
+    return (r and r.position) or 0
 
 
 def last_line(*requests: Request) -> int:

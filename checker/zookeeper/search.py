@@ -1,16 +1,14 @@
-"""The search for one legal order of all chains (Wing and Gong's, with a memo).
+"""The search for one legal order of all requests, for histories whose answers name no zxid.
 
-A configuration is how far each chain has come, and the state. The next in the order is a link at
-the front of its chain, links of unknown outcome before it being left out for good, which needs
-nothing that is not in the order yet. Two rules keep it small:
+It is Wing and Gong's, with a memo. A configuration is how far each chain has come, and the state.
+A link can come next if all that it needs is in the order, and only links of unknown outcome are
+before it in its chain. These are then left out for good. Two rules keep the search small:
 
 - *Eager observers.* A read, or a refused update, at the very front of its chain that is legal now
   is taken now. In any order that goes on from here it can be moved to this place: nothing else
   changes by that, nothing was left out for it, and whatever must come before it has.
 - *Gone.* Where a value was written once, that write has been passed (or left out) and the value is
   not there any more, a read that is still to come can never see it.
-
-`ordered` and `sequential` judge by it a history whose answers name no zxid.
 """
 
 from __future__ import annotations
@@ -46,7 +44,7 @@ def search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> list[
     Else the requests at the front of their chains where the search came furthest. Raises _GaveUp.
     """
     seeker = _Seeker(chains)
-    first: Configuration = ((0,) * len(chains.chains), chains.model.initial())
+    first: Configuration = ((0,) * len(chains.chains), chains.model.initial)
     if seeker.is_done(first):
         return None
     seen, stack = {first}, [seeker.next(first)]
@@ -88,7 +86,7 @@ class _Seeker:
         reads: dict[Place, tuple[Hashable, Any, Place | None]] = {}
         for c, chain in enumerate(self._chains):
             for i, link in enumerate(chain):
-                shown = self._model.shown(link.act) if link.must else None
+                shown = link.shown
                 if shown and shown[1] is not None and shown[1] not in anywhere:
                     links = writers.get(shown, ())
                     if len(links) < 2:
@@ -110,10 +108,10 @@ class _Seeker:
             for i in range(fronts[c], len(chain)):
                 link = chain[i]
                 if all(fronts[d] >= count for d, count in link.needs):
-                    after = self._model.step(state, link.act)
+                    after = self._model.step(state, link)
                     if after is not None:
                         moved = (*fronts[:c], i + 1, *fronts[c + 1 :])
-                        if i == fronts[c] and link.must and link.act.observes:
+                        if i == fronts[c] and link.must and link.observes:
                             yield moved, after
                             return
                         open_.append((link, (moved, after)))
@@ -132,7 +130,7 @@ class _Seeker:
                 continue
             place, value, writer = shown
             is_past = writer is None or fronts[writer[0]] > writer[1]
-            if is_past and not self._model.holds(state, place, value):
+            if is_past and self._model.value(state, place) != value:
                 return True
         return False
 

@@ -1,4 +1,4 @@
-"""Every reply beside the tree that the log makes: reads at their zxid, writes at their own.
+"""Replays the log, and compares every reply with the tree as it was at the reply's zxid.
 
 Z3  replaying the writes in the order of their zxids gives every reply, Stat and error code.
 Z9  no ephemeral znode is there after its session's close, and the session's later requests are
@@ -21,14 +21,32 @@ from weaklink.checker.calls import greatest_before
 from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import INDEX, Entry, Log, plain
 from weaklink.checker.zookeeper.place import Witness, is_of
-from weaklink.checker.zookeeper.replay import Applied, Replay, Znode, names_of, split, stat_of
-from weaklink.checker.zookeeper.request import BY_TREE, READ, SYNC, WRITE, Request, last_line, who
+from weaklink.checker.zookeeper.request import (
+    BY_TREE,
+    READ,
+    SYNC,
+    WRITE,
+    Request,
+    last_line,
+    who,
+    zxid_of,
+)
+from weaklink.checker.zookeeper.tree import (
+    Applied,
+    Replay,
+    Znode,
+    born,
+    child,
+    flags_of,
+    makes_ephemeral,
+    parts_of,
+    split,
+)
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.op import code_of
 
 UPDATES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 OF_CHILDREN = ("pzxid", "cversion", "numChildren")
-ROOT = "/"
 
 DIFFERS = Rule("reply differs from the state", "a reply does not match what the log says", "Z3")
 UNCOMMITTED = Rule("state never committed", "a client read data that was never committed", "Z7")
@@ -43,30 +61,12 @@ TORN = Rule("torn multi", "only a part of a multi took effect", "Z11")
 
 class Difference(Struct, frozen=True):
     """What a reply said and the replay says, in words; the paths that it is about, and the zxids
-    that the reply named."""
+    that the reply named. `is_number` says that they differ in the number of a sequential znode."""
 
     text: str
     paths: Sequence[str]
     zxids: Sequence[int] = ()
-
-
-class Step:
-    """One update: of the log, or, where no log reaches, as a client was told of it."""
-
-    __slots__ = ("error", "index", "position", "request", "seq", "session", "time", "type", "value")
-
-    def __init__(
-        self, entry: Entry | None, request: Request | None, position: int, index: int
-    ) -> None:
-        self.position, self.index, self.request = position, index, request
-        if entry is not None:
-            self.type, self.value, self.error = entry.type, entry.value, entry.error
-            self.session, self.seq, self.time = entry.session, entry.seq, entry.time
-            return
-        assert request is not None
-        self.type, self.value = _as_entry(request)
-        self.error = None if request.is_ok else request.code or "refused"
-        self.session, self.seq, self.time = request.session, request.seq or 0, None
+    is_number: bool = False
 
 
 def _as_entry(r: Request) -> tuple[str, Any]:
@@ -78,22 +78,15 @@ def _as_entry(r: Request) -> tuple[str, Any]:
     return r.f, r.value
 
 
-def steps(log: Log, by_zxid: Mapping[int, Request]) -> list[Step]:
-    """The updates by index: of the log, and of the clients where it does not reach."""
-    updates = []
-    for entry in log.entries:
-        if entry.type in UPDATES:
-            r = by_zxid.get(entry.position)
-            updates.append(
-                Step(entry, r if r and is_of(r, entry) else None, entry.position, entry.index)
-            )
-    updates += [
-        Step(None, r, position, log.place(position))
-        for position, r in by_zxid.items()
-        if not log.covers(position) and not log.is_past(position)
-    ]
-    updates.sort(key=lambda step: step.index)
-    return updates
+def steps(log: Log, by_zxid: Mapping[int, Request]) -> list[Entry]:
+    """The updates by index: of the log, and where it does not reach, as clients were told."""
+    updates = [entry for entry in log.entries if entry.type in UPDATES]
+    for z, r in by_zxid.items():
+        if not log.covers(z) and not log.is_past(z):
+            error = None if r.is_ok else r.code or "refused"
+            told = r.session, r.seq or 0, *_as_entry(r)
+            updates.append(Entry(log.place(z), z >> 32, z, *told, None, error))
+    return sorted(updates, key=lambda step: step.index)
 
 
 class Comparison:
@@ -105,7 +98,7 @@ class Comparison:
         self.replay, self._unsure = replay, Unsure(known)
         self.closed: dict[str, int] = {}
         self.compared = 0
-        self._multis: dict[int, Step] = {}  # by zxid, refused ones too
+        self._multis: dict[int, Entry] = {}  # by zxid, refused ones too
         self._refused: dict[str, int] = {}  # path: the last refused multi that named it
         self._dirty: set[int] = set()
         self._latest = {r.session: r for r in known.requests if r.session is not None}
@@ -114,10 +107,10 @@ class Comparison:
         """Yield how replies differ from the tree, in the order of the zxids."""
         reads = [r for r in self._requests if r.kind == READ and r.position is not None]
         place = self._log.place
-        reads.sort(key=lambda r: (place(r.position or 0), r.at))
+        reads.sort(key=lambda r: (place(zxid_of(r)), r.at))
         i = 0
         for step in steps(self._log, self._by_zxid):
-            while i < len(reads) and place(reads[i].position or 0) < step.index:
+            while i < len(reads) and place(zxid_of(reads[i])) < step.index:
                 yield from self._read(reads[i])
                 i += 1
             yield from self._step(step)
@@ -127,8 +120,8 @@ class Comparison:
 
     # --- updates
 
-    def _step(self, step: Step) -> Iterator[Violation]:
-        replay, unsure, r = self.replay, self._unsure, step.request
+    def _step(self, step: Entry) -> Iterator[Violation]:
+        replay, unsure, r = self.replay, self._unsure, self._request(step)
         unsure.reach(step.index, replay)
         if step.type == "multi":
             self._multis[step.position] = step
@@ -143,10 +136,11 @@ class Comparison:
         if self._is_repeated(step):
             return
         hidden = unsure.any and unsure.hides_any(paths_of(step.type, step.value), replay)
-        if hidden or (step.session is None and _is_anybodys(step)):
+        # An ephemeral of a session that nobody was told of may go at any time.
+        if hidden or (step.session is None and makes_ephemeral(step.type, step.value)):
             self._adopt(step)
             return
-        done = self._apply(step)
+        done = replay.apply(step.type, step.value, step.position, step.session, step.time)
         if done.code is not None and step.type == "multi":
             for path in paths_of(step.type, step.value):
                 self._refused[path] = step.position
@@ -158,7 +152,7 @@ class Comparison:
                 if done.code is None and r.is_ok and r.f == "create":
                     self._follow(step, r, done)
 
-    def _follow(self, step: Step, r: Request, done: Applied) -> None:
+    def _follow(self, step: Entry, r: Request, done: Applied) -> None:
         """A create made another path than it had to: go on with what is there."""
         path, right = _name(r.result), done.result[0]
         if path is not None and path != right and right in self.replay.znodes:
@@ -167,15 +161,12 @@ class Comparison:
             self.replay.plant(path, znode)
             self.replay.touched[path] = (step.position, step.type)
 
-    def _apply(self, step: Step) -> Applied:
-        type_, value, replay = step.type, step.value, self.replay
-        if type_ == "put":
-            path, data = value
-            type_ = "setData" if path in replay.znodes else "create"
-            value = [path, data, -1] if type_ == "setData" else [path, data, ""]
-        return replay.apply(type_, value, step.position, step.session, step.time)
+    def _request(self, step: Entry) -> Request | None:
+        """The request that an update is of, if the history has it."""
+        r = self._by_zxid.get(step.position)
+        return r if r and (step.type == "put" or is_of(r, step)) else None
 
-    def _is_repeated(self, step: Step) -> bool:
+    def _is_repeated(self, step: Entry) -> bool:
         """Whether the log has this request a second time; it is done only once."""
         if step.session is None or not step.seq or step.type == "closeSession":
             return False
@@ -184,9 +175,9 @@ class Comparison:
         first = self._log.entry_of(step.session, step.seq)
         return first is not None and first.index != step.index
 
-    def _after_end(self, step: Step, ended: int) -> Violation:
+    def _after_end(self, step: Entry, ended: int) -> Violation:
         """An update of a session that the log had closed."""
-        r = step.request
+        r = self._request(step)
         what = " ".join((step.type, *paths_of(step.type, step.value)))
         subject = f"{what} of session {step.session}" if r is None else who(r)
         text = (
@@ -212,44 +203,36 @@ class Comparison:
 
     # --- where no log reaches
 
-    def _adopt(self, step: Step) -> None:
+    def _adopt(self, step: Entry) -> None:
         """An update of znodes that are unsure: its own outcome says what is known of them."""
         if step.error is not None:
             return
-        r = step.request
+        r = self._request(step)
         answer = r.result if r is not None and r.is_ok else None
-        parts = [(step.type, step.value, answer)]
+        results = [answer]
         if step.type == "multi":
-            results = answer if isinstance(answer, (list, tuple)) else ()
-            parts = [
-                (op[0], op[1:], results[i] if i < len(results) else None)
-                for i, op in enumerate(step.value)
-            ]
-        for type_, value, result in parts:
-            if type_ == "closeSession":
-                self._apply(step)
-            elif type_ != "check":
-                self._adopt_one(step, type_, value, result)
+            results = [*answer] if isinstance(answer, (list, tuple)) else []
+        for i, (type_, value) in enumerate(parts_of(step.type, step.value)):
+            if type_ != "check":
+                self._adopt_one(step, type_, value, results[i] if i < len(results) else None)
 
-    def _adopt_one(self, step: Step, type_: str, value: Any, result: Any) -> None:
+    def _adopt_one(self, step: Entry, type_: str, value: Any, result: Any) -> None:
         replay, unsure = self.replay, self._unsure
         path = value[0]
-        flags = (value[2] or "") if type_ == "create" and len(value) > 2 else ""
+        flags = flags_of(value) if type_ == "create" else ""
         if "s" in flags:
             if _name(result) is None:
                 unsure.parents.add(split(path)[0])
                 return
             path = result[0]
-        old = replay.znodes.get(path)
         if type_ == "delete":
-            if old is not None:
-                replay.forget(path)
+            replay.forget(path)
             unsure.known(path)
             unsure.parents.add(split(path)[0])
         elif type_ == "create":
             owner = step.session if "e" in flags else None
             self._stands(split(path)[0])
-            replay.plant(path, Znode(value[1], step.position, owner, step.time))
+            replay.plant(path, born(value[1], owner, step.position, step.time))
             unsure.known(path)
             unsure.parents.add(split(path)[0])
             if "e" in flags and owner is None:
@@ -264,13 +247,13 @@ class Comparison:
         if path in self.replay.znodes:
             return
         self._stands(split(path)[0])
-        self.replay.plant(path, Znode(None, 0, None, None))
+        self.replay.plant(path, Znode())
         self._unsure.znodes.add(path)
         self._unsure.parents.update((path, split(path)[0]))
 
     # --- what was told
 
-    def _compare_update(self, step: Step, r: Request, done: Applied) -> Difference | None:
+    def _compare_update(self, step: Entry, r: Request, done: Applied) -> Difference | None:
         """How the answer to an update differs from what the replay makes of it."""
         paths = paths_of(step.type, step.value)
         if r.is_ok:
@@ -315,9 +298,8 @@ class Comparison:
         if not isinstance(answer, (list, tuple)) or len(answer) != 2:
             return Difference(f"was answered {wording.value(answer)}", [path])
         if answer[0] != path:
-            flags = (value[2] or "") if len(value) > 2 else ""
             text = f"made {answer[0]}, when it had to make {path}"
-            return Difference(text, [path, *(["?sequential"] if "s" in flags else [])])
+            return Difference(text, [path], is_number="s" in flags_of(value))
         return self._compare_stat(path, answer[1], stat)
 
     def _compare_stat(
@@ -341,7 +323,7 @@ class Comparison:
     # --- reads
 
     def _read(self, r: Request) -> Iterator[Violation]:
-        position = r.position or 0
+        position = zxid_of(r)
         if position & INDEX and self._log.is_past(position):
             if position not in self._dirty:
                 self._dirty.add(position)
@@ -371,16 +353,17 @@ class Comparison:
         if znode is None:
             return Difference("saw a znode, when there was none", [path], _zxids(r.result))
         if r.f == "exists":
-            return self._compare_stat(path, r.result, stat_of(znode))
+            return self._compare_stat(path, r.result, self.replay.stat(path))
         if not isinstance(r.result, (list, tuple)) or len(r.result) != 2:
             return Difference(f"was answered {wording.value(r.result)}", [path])
         content, stat = r.result
         if r.f == "getChildren":
-            return self._compare_children(path, znode, content, stat)
-        if content != znode.data and plain(content) != plain(znode.data):
+            if difference := self._compare_children(path, content, stat):
+                return difference
+        elif content != znode.data and plain(content) != plain(znode.data):
             text = f"saw {wording.value(content)}, when it was {wording.value(znode.data)}"
             return Difference(text, [path], _zxids(stat))
-        return self._compare_stat(path, stat, stat_of(znode))
+        return self._compare_stat(path, stat, self.replay.stat(path))
 
     def _compare_value(self, r: Request, path: str, znode: Znode | None) -> Difference | None:
         if r.is_ok:
@@ -394,22 +377,19 @@ class Comparison:
             return None
         return Difference(f"saw {wording.value(seen)}, when it was {wording.value(data)}", [path])
 
-    def _compare_children(self, path: str, znode: Znode, seen: Any, stat: Any) -> Difference | None:
-        if path in self._unsure.parents or seen == (names := names_of(znode)):
-            return self._compare_stat(path, stat, stat_of(znode))
+    def _compare_children(self, path: str, seen: Any, stat: Any) -> Difference | None:
+        if path in self._unsure.parents or seen == (names := self.replay.children(path)):
+            return None
         if not isinstance(seen, (list, tuple)) or sorted(seen) != list(seen):
-            return Difference(
-                f"saw children {wording.value(seen)}, which is no sorted list", [path]
-            )
+            text = f"saw children {wording.value(seen)}, which is no sorted list"
+            return Difference(text, [path])
         differing = sorted(set(seen) ^ set(names))
         if not differing:
-            return self._compare_stat(path, stat, stat_of(znode))
+            return None
         first = differing[0]
-        saw = "saw" if first in seen else "did not see"
-        was = "when that was not there" if first in seen else "when that was there"
-        prefix = "" if path == ROOT else path
-        paths = [path, *(f"{prefix}/{name}" for name in differing)]
-        return Difference(f"{saw} child {first}, {was}", paths, _zxids(stat))
+        saw, was = ("saw", "was not") if first in seen else ("did not see", "was")
+        paths = [path, *(child(path, name) for name in differing)]
+        return Difference(f"{saw} child {first}, when that {was} there", paths, _zxids(stat))
 
     # --- names
 
@@ -429,7 +409,7 @@ class Comparison:
     ) -> tuple[Rule, str, tuple[Request, ...]]:
         """The rule, what to add in words, and the requests that bear on it."""
         replay, by_zxid = self.replay, self._by_zxid
-        if "?sequential" in difference.paths:
+        if difference.is_number:
             created = _name(r.result)
             given = replay.touched.get(created) if created else None
             again = f": {created} had been given at zxid {zxid(given[0])}" if given else ""
@@ -447,7 +427,7 @@ class Comparison:
                 return OUTLIVED, text, maker
         multi = self._torn(r, position, difference)
         if multi is not None:
-            cause = multi.request
+            cause = self._request(multi)
             was = "had been refused" if multi.error is not None else "is all or nothing"
             text = f": the multi at zxid {zxid(multi.position)}, which {was}, was done in part"
             return TORN, text, (cause,) if cause and cause is not r else ()
@@ -465,7 +445,7 @@ class Comparison:
         maker = self._by_zxid.get(czxid) if isinstance(czxid, int) else None
         return (maker,) if maker is not None and maker is not r else ()
 
-    def _torn(self, r: Request, position: int, difference: Difference) -> Step | None:
+    def _torn(self, r: Request, position: int, difference: Difference) -> Entry | None:
         """The multi that was done only in part, where that explains a difference: what it did has
         its zxid, so that a Stat tells whether there is anything of it."""
         for z in difference.zxids:
@@ -473,7 +453,7 @@ class Comparison:
             if step is None and z > position:
                 entry = self._log.at(z)
                 if entry is not None and entry.type == "multi":
-                    return Step(entry, self._by_zxid.get(z), z, self._log.place(z))
+                    return entry
             if step is not None and (step.error is not None or z > position):
                 return step
         for path in difference.paths:
@@ -512,24 +492,10 @@ def _force(cause: Request, r: Request, position: int) -> Edge:
 
 def paths_of(type_: str, value: Any) -> list[str]:
     """The znodes that an update names."""
-    if type_ == "multi":
-        return [op[1] for op in value if len(op) > 1]
-    if type_ == "closeSession" or not isinstance(value, (list, tuple)) or not value:
-        return []
-    return [value[0]] if isinstance(value[0], str) else []
+    return [part[0] for _, part in parts_of(type_, value)]
 
 
-def _is_anybodys(step: Step) -> bool:
-    """Whether an update makes an ephemeral of a session that nobody was told of: it may end at any
-    time."""
-    if step.type not in ("create", "multi"):
-        return False
-    parts = step.value if step.type == "multi" else [("create", *step.value)]
-    flags = [part[3] for part in parts if part[0] == "create" and len(part) > 3]
-    return any("e" in (one or "") for one in flags)
-
-
-def _parts(multi: Step, path: str) -> int:
+def _parts(multi: Entry, path: str) -> int:
     """How many of a multi's operations change a znode's Stat."""
     return sum(path in (named, split(named)[0]) for named in paths_of("multi", multi.value))
 
@@ -605,20 +571,19 @@ class Unsure:
                 self._blur(path)
 
     def _blur_all(self, request: Request) -> None:
-        """All that an unknown write may change, now or later."""
-        for type_, value in _writes(request):
-            path = str(value[0])
-            parent = split(path)[0]
-            if type_ == "create" and len(value) > 2 and "s" in str(value[2]):
+        """All that an unknown write may change, now or later. A close changes nothing here: a
+        session of which nothing more is heard may have ended anyway."""
+        for type_, value in parts_of(*_as_entry(request)):
+            path, parent = value[0], split(value[0])[0]
+            if type_ == "create" and "s" in flags_of(value):
                 self.parents.add(parent)
                 self._lasting.add(parent)
-                continue
-            self._lasting.add(path)
-            if type_ == "setData":
+            elif type_ == "setData":
                 self.znodes.add(path)
-            else:
+                self._lasting.add(path)
+            elif type_ != "check":
                 self._blur(path)
-                self._lasting.add(parent)
+                self._lasting.update((path, parent))
 
     def _blur(self, path: str) -> None:
         self.znodes.add(path)
@@ -657,19 +622,7 @@ def _earliest(known: Witness) -> list[tuple[int, Request]]:
     """Each unknown write with the index after which it must be."""
 
     def index(r: Request | None) -> int:
-        return known.log.place(r.position or 0) if r else 0
+        return known.log.place(zxid_of(r))
 
     newest = greatest_before((r for r in known.requests if r.position is not None), index)
     return [(index(newest(r)), r) for r in known.unknown]
-
-
-def _writes(r: Request) -> list[tuple[str, Sequence[object]]]:
-    """What a request would have changed: type and value. The close of a session is left out: a
-    session of which nothing more is heard may have ended anyway."""
-    if r.f == "multi":
-        return [(str(type_), value) for type_, *value in r.value if type_ != "check"]
-    if r.f in ("write", "cas"):
-        return [("create", [r.path, None])]
-    if r.f == "close":
-        return []
-    return [(r.f, r.value)]

@@ -1,4 +1,4 @@
-"""Watches: the event comes before the news it tells of, once, in order, and never for nothing.
+"""The rules for watches: an event comes once, in order, before the change is seen, and is true.
 
 W1 before any reply of its session from a state at or after the change
 W2 exactly one for each watch, of the right type
@@ -24,8 +24,8 @@ from weaklink.checker.calls import greatest_so_far, grouped
 from weaklink.checker.violation import Rule, Violation, edge, zxid
 from weaklink.checker.zookeeper.log import INDEX
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.replay import CHANGED, CHILD, CREATED, DELETED, Replay
-from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who
+from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who, zxid_of
+from weaklink.checker.zookeeper.tree import CHANGED, CHILD, CREATED, DELETED, Replay
 from weaklink.harness.history import History
 from weaklink.harness.op import WATCH
 
@@ -62,13 +62,6 @@ class Event(Struct, frozen=True, gc=False):
         return [(self.path, kind) for kind in (DATA, CHILDREN) if self.type in FIRES[kind]]
 
 
-class Registered(Struct, frozen=True, gc=False):
-    """A watch left by a read: it fires at the first change after `position`."""
-
-    position: int
-    request: Request
-
-
 Slot = tuple[str, str]  # path, DATA or CHILDREN
 
 
@@ -79,7 +72,7 @@ class Watches:
         self.events: dict[str, list[Event]] = {}
         self.moves: dict[str, list[int]] = {}
         self.births: dict[str, int] = {}  # zxids at which sessions were made
-        self.left: dict[str, dict[Slot, list[Registered]]] = {}
+        self.left: dict[str, dict[Slot, list[Request]]] = {}  # the reads that left a watch
         self.maybe: set[tuple[str | None, str]] = set()  # session, path: left perhaps
         self.expected = 0
         self.changes: dict[Slot, tuple[list[int], list[str]]] = {}  # zxids and types, of each slot
@@ -112,7 +105,7 @@ class Watches:
         if r.is_ok and r.position is not None and r.session is not None:
             watches = self.left.setdefault(r.session, {})
             slot = (path, KIND_OF.get(r.f, DATA))
-            watches.setdefault(slot, []).append(Registered(r.position, r))
+            watches.setdefault(slot, []).append(r)
         else:
             self.maybe.add((r.session, path))
 
@@ -152,8 +145,8 @@ class _Session:
         self._all, self._session = watches, session
         self._events = watches.events.get(session, [])
         self._left = watches.left.get(session, {})
-        for registered in self._left.values():
-            registered.sort(key=lambda x: x.position)
+        for reads in self._left.values():
+            reads.sort(key=zxid_of)
         self._replay, self._log, self._by_zxid = replay, known.log, known.by_zxid
         self._all_known = not known.foreign  # recipes set watches that the history does not show
         self._changes = watches.changes
@@ -161,7 +154,7 @@ class _Session:
         replies.sort(key=lambda r: r.done)
         self._replies = replies
         self._lines = [r.done for r in replies]
-        self._tops = greatest_so_far(replies, lambda r: r.position or 0)
+        self._tops = greatest_so_far(replies, zxid_of)
         self._nodes = [r.node for r in replies]
 
     # --- what happened to a path
@@ -220,15 +213,15 @@ class _Session:
     def _armed(self, slot: Slot, event: Event, fired: Mapping[Slot, int]) -> bool:
         since = fired.get(slot, -1)
         watches = self._left.get(slot, ())
-        return any(since <= w.position < event.position for w in watches)
+        return any(since <= zxid_of(w) < event.position for w in watches)
 
     def _without_watch(self, event: Event) -> Violation:
         before = self._set_before(event)
         sentence = self._sentence(event)
         if before:
-            setter = who(before[-1].request)
+            setter = who(before[-1])
             text = f"{sentence}, a second time for the one watch that {setter} had set"
-            return self._told(TWICE, text, event, before[-1].request)
+            return self._told(TWICE, text, event, before[-1])
         text = f"{sentence}, though it had set no watch on that"
         return self._told(UNASKED, text, event)
 
@@ -288,7 +281,7 @@ class _Session:
         done: set[tuple[Slot, int]] = set()
         for slot, watches in sorted(self._left.items()):
             for watch in watches:
-                z = self._first_after(slot, watch.position)
+                z = self._first_after(slot, zxid_of(watch))
                 if z is None or (slot, z) in done or not self._known(z):
                     continue
                 done.add((slot, z))
@@ -296,7 +289,7 @@ class _Session:
                 if missing := self._missing(slot, watch, z):
                     yield missing
 
-    def _missing(self, slot: Slot, watch: Registered, z: int) -> Violation | None:
+    def _missing(self, slot: Slot, watch: Request, z: int) -> Violation | None:
         event = self._served(slot, watch, z)
         if event is not None and event.position <= z:
             return None
@@ -313,7 +306,7 @@ class _Session:
             reply = self._first_reply(event.position, i)
             if reply is None:
                 continue
-            watch = max(self._set_before(event), key=lambda w: w.position, default=None)
+            watch = max(self._set_before(event), key=zxid_of, default=None)
             text = (
                 f"{who(reply)} was answered from zxid {zxid(reply.position)} before its "
                 f"session was told that {event.path} was {_verb(event.type)} at zxid "
@@ -322,15 +315,15 @@ class _Session:
             if watch is None:
                 yield self._told(LATE, text, event, reply)
                 continue
-            text += f", for which {what(watch.request)} had set a watch"
+            text += f", for which {what(watch)} had set a watch"
             yield self._story(LATE, text, watch, event.position, reply, event.line)
 
-    def _set_before(self, event: Event) -> list[Registered]:
+    def _set_before(self, event: Event) -> list[Request]:
         """The watches that an event may have been of."""
         watches = (watch for slot in event.slots for watch in self._left.get(slot, ()))
-        return [watch for watch in watches if watch.position < event.position]
+        return [watch for watch in watches if zxid_of(watch) < event.position]
 
-    def _served(self, slot: Slot, watch: Registered, z: int) -> Event | None:
+    def _served(self, slot: Slot, watch: Request, z: int) -> Event | None:
         """The event that the watch fired: of the first change, or, where the session has moved or
         no log says which change was the first, of another after it."""
         path, kind = slot
@@ -339,21 +332,21 @@ class _Session:
                 continue
             if event.position == z:
                 return event
-            if event.position > z and self._moved(watch.request.done, event.line, event.node):
+            if event.position > z and self._moved(watch.done, event.line, event.node):
                 return event
         return None
 
     def _first_reply(self, z: int, end: int) -> Request | None:
         """The first reply of the session, of the first `end`, from a state at or after z."""
-        place = bisect_left(self._tops, z, 0, end, key=lambda top: top.position or 0)
+        place = bisect_left(self._tops, z, 0, end, key=zxid_of)
         return self._replies[place] if place < end else None
 
-    def _came_and_went(self, slot: Slot, watch: Registered, reply: Request) -> bool:
+    def _came_and_went(self, slot: Slot, watch: Request, reply: Request) -> bool:
         """Whether the watch was for a znode that was not there, and was not there again by the time
         at which the session's next server looked: then there was nothing to tell."""
-        if not self._moved(watch.request.done, reply.done, watch.request.node):
+        if not self._moved(watch.done, reply.done, watch.node):
             return False
-        if watch.request.f != "exists" or watch.request.result is not None:
+        if watch.f != "exists" or watch.result is not None:
             return False
         i = bisect_left(self._lines, reply.done)
         reads = (r.position for r in self._replies[i:] if r.kind == READ)
@@ -362,12 +355,12 @@ class _Session:
             return True  # it may have gone by then
         zxids, types = self._firing_changes(slot)
         end = bisect_right(zxids, looked)
-        return DELETED in types[bisect_right(zxids, watch.position) : end]
+        return DELETED in types[bisect_right(zxids, zxid_of(watch)) : end]
 
-    def _lost(self, slot: Slot, watch: Registered, z: int, reply: Request) -> Violation:
+    def _lost(self, slot: Slot, watch: Request, z: int, reply: Request) -> Violation:
         types = self._types_at(slot, z)
         text = (
-            f"{who(watch.request)} had set a watch, and {slot[0]} was {_verb(types[0])} at "
+            f"{who(watch)} had set a watch, and {slot[0]} was {_verb(types[0])} at "
             f"zxid {zxid(z)}, but its session never heard of it, though {who(reply)} was answered "
             f"from zxid {zxid(reply.position)}"
         )
@@ -393,18 +386,18 @@ class _Session:
         return Violation(rule, text, at, core, edges, event.line, self._log.notes(z))
 
     def _story(
-        self, rule: Rule, text: str, watch: Registered, z: int, reply: Request, line: int
+        self, rule: Rule, text: str, watch: Request, z: int, reply: Request, line: int
     ) -> Violation:
         """A watch, the change at zxid z that had to fire it, and a reply that saw the change."""
-        core = [watch.request]
+        core = [watch]
         if change := self._by_zxid.get(z):
             core.append(change)
             edges = [
-                edge(watch.request, change, "rw", "set a watch before this"),
+                edge(watch, change, "rw", "set a watch before this"),
                 edge(change, reply, "wr", f"{zxid(z)} is part of what it saw"),
             ]
         else:
-            edges = [edge(watch.request, reply, "session", "set a watch before this")]
+            edges = [edge(watch, reply, "session", "set a watch before this")]
         return Violation(rule, text, reply, core, edges, line, self._log.notes(z))
 
 

@@ -10,7 +10,7 @@ import random
 from copy import deepcopy
 from typing import Any
 
-from weaklink.checker.zookeeper.replay import CHILD, DELETED, Replay, names_of, stat_of
+from weaklink.checker.zookeeper.tree import CHILD, DELETED, Replay
 from weaklink.harness.contracts.protocol import Dump
 from weaklink.harness.history import History
 from weaklink.harness.op import Op
@@ -41,8 +41,8 @@ class Leaky(Replay):
 class Partial(Replay):
     """A refused multi leaves behind what came before."""
 
-    def _restore(self, undo: Any) -> None:
-        pass
+    def _undo(self) -> None:
+        self.changed.clear()
 
 
 class Reusing(Replay):
@@ -277,11 +277,9 @@ class Service:
         if draw < 0.8:
             return ["check", path, rng.choice((-1, 0))]
         if draw < 0.9:
-            znode = self.leader.znodes.get(f"/q{rng.randrange(2)}")
-            if znode is not None and znode.children:
-                name = rng.choice(sorted(znode.children))
-                parent = next(p for p in ("/q0", "/q1") if self.leader.znodes.get(p) is znode)
-                return ["delete", f"{parent}/{name}", -1]
+            parent = f"/q{rng.randrange(2)}"
+            if parent in self.leader.znodes and (names := self.leader.children(parent)):
+                return ["delete", f"{parent}/{rng.choice(names)}", -1]
         return ["delete", path, rng.choice((-1, -1, 0))]
 
     def _path(self) -> str:
@@ -408,12 +406,12 @@ class Service:
         if op.f == "read":
             self._reply(session, request, "ok", None if znode is None else znode.data)
         elif op.f == "exists":
-            self._reply(session, request, "ok", None if znode is None else dict(stat_of(znode)))
+            self._reply(session, request, "ok", None if znode is None else server.tree.stat(path))
         elif znode is None:
             self._reply(session, request, "fail", "no-node")
         else:
-            told = list(names_of(znode)) if op.f == "getChildren" else znode.data
-            self._reply(session, request, "ok", [told, dict(stat_of(znode))])
+            told = list(server.tree.children(path)) if op.f == "getChildren" else znode.data
+            self._reply(session, request, "ok", [told, server.tree.stat(path)])
 
     def _reply(
         self, session: Session, request: Request, type_: str, value: Any, position: int = -1

@@ -384,6 +384,24 @@ def test_z8_an_acknowledged_write_that_a_later_epoch_does_not_have() -> None:
     assert (result.cause or "").startswith("acknowledged write lost: setData ")
 
 
+@pytest.mark.parametrize(
+    ("asked", "logged", "verdict"),
+    [
+        (["/a", ""], ["/a", "", ""], VALID),
+        (["/a", 1, None], ["/a", 1, ""], VALID),
+        (["/a", 1], ["/a", 1, "e"], INVALID),
+        (["/a", ""], ["/a", 1, ""], INVALID),
+    ],
+)
+def test_z8_a_create_without_flags_is_the_one_that_the_log_has_with_empty_flags(
+    asked: list[Any], logged: list[Any], verdict: str
+) -> None:
+    whose: dict[str, Any] = {"session": "0x1", "seq": 1, "position": 1}
+    ops = [Op(0, 0, 0, "invoke", "create", asked), Op(1, 1, 0, "ok", "create", ["/a", {}], **whose)]
+    line = {"index": 1, "term": 0, "type": "create", "value": logged, **whose}
+    assert judge(History(ops, dumps={"n1": Dump([line], None, "")})).verdict == verdict
+
+
 def test_z8_a_write_that_the_log_went_on_without() -> None:
     history = Service(3).run(60)
     last = max(op.position for op in history.ops if op.is_client and op.type == "ok" and op.f in

@@ -21,9 +21,9 @@ from weaklink.checker.models.register import CasRegister
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.checker.zookeeper.levels import GUARANTEES, RUNGS, first_stale, session_guarantees
 from weaklink.checker.zookeeper.place import witness
-from weaklink.checker.zookeeper.replay import Replay, names_of, stat_of
 from weaklink.checker.zookeeper.request import READ, Request, requests
 from weaklink.checker.zookeeper.search import ordered, sequential
+from weaklink.checker.zookeeper.tree import Replay
 from weaklink.harness.history import History
 from weaklink.harness.op import INFO, INVOKE, OK, Op
 
@@ -227,7 +227,8 @@ def _as_entries(history: History) -> History:
 
 def _told(state: Replay, r: Request) -> bool:
     """Whether this state would have answered that."""
-    znode = state.znodes.get(r.path or "")
+    path = r.path or ""
+    znode = state.znodes.get(path)
     if r.f == "read":
         return r.result == (None if znode is None else znode.data)
     if znode is None:
@@ -235,9 +236,9 @@ def _told(state: Replay, r: Request) -> bool:
     if r.code or r.result is None:
         return False
     if r.f == "exists":
-        return bool(r.result == stat_of(znode))
-    first = names_of(znode) if r.f == "getChildren" else znode.data
-    return list(r.result) == [first, stat_of(znode)]
+        return bool(r.result == state.stat(path))
+    first = state.children(path) if r.f == "getChildren" else znode.data
+    return list(r.result) == [first, state.stat(path)]
 
 
 def test_linearizability_by_zxids_agrees_with_the_search(seeds: Seeds) -> None:
