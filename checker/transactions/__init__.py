@@ -1,5 +1,4 @@
-"""Judging transactions, over lists and over registers: which levels of isolation does a history
-keep?
+"""Judging transactions over lists or registers: which levels of isolation does a history keep?
 
 `parts` has what clients asked and were told, `observed` who read what from whom, `level` the levels
 by name. `judge` looks for an order that explains every read: `events` is the graph that all this

@@ -1,4 +1,4 @@
-"""The events of a history under one level: what must precede what, and why.
+"""The graph of what must come before what, for one level of isolation, and why.
 
 Nodes are the starts and ends of transactions (where a level tells them apart) and, where real time
 counts, the moments between a return and the next call: two edges a transaction, instead of one for
@@ -21,13 +21,7 @@ from weaklink.checker.transactions import precedence
 from weaklink.checker.transactions.level import PLAIN, STRONG
 from weaklink.checker.transactions.observed import Observed, find, table
 from weaklink.checker.transactions.parts import Column
-from weaklink.checker.transactions.precedence import (
-    ANTI,
-    CLOSED,
-    FULL,
-    NEVER,
-    Writers,
-)
+from weaklink.checker.transactions.precedence import ANTI, CLOSED, FULL, NEVER, Writers
 
 # The kinds of edges beside those that a rule forces: their numbers come after ORDER, ANTI, APART.
 INSIDE, READ, KNOWN, SESSION, TIME, GUESS, REFUTED = range(3, 10)
@@ -43,14 +37,12 @@ class TooWide(Exception):
 
 
 class Shape(Struct, frozen=True):
-    """What a level makes of transactions: `halves` 2 where start and end are apart, `to_end` where
-    writers of a key are only in the order of their ends, the `rules` that hold, and whether writers
-    of a key keep `apart`."""
+    """What a level makes of transactions: `halves` is 2 where start and end are apart, `rules` are
+    those that hold, and with `to_end` the writers of a key are only in the order of their ends."""
 
     halves: int
-    to_end: bool
     rules: tuple[int, ...]
-    apart: bool = False
+    to_end: bool = False
 
 
 class Events:

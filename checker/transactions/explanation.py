@@ -1,4 +1,4 @@
-"""What is wrong, in one sentence and with the edges that are drawn.
+"""Puts a wrong read or a cycle of transactions into a sentence, with the edges that are drawn.
 
 Anomalies have Adya's names (1999), by the steps of the cycle: those of Kingsbury and Alvaro, Elle,
 VLDB 2020.

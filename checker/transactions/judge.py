@@ -1,5 +1,4 @@
-"""Judges transactions for a level: with an order that explains every read, or a cycle that none
-can.
+"""Decides a level of isolation: finds an order that explains every read, or a cycle.
 
 The steps, the cheapest first: a schedule guided by the times of return; stronger levels, whose
 order serves too; the order of writers that is forced; schedules again, two writers swapped where
@@ -26,6 +25,7 @@ from weaklink.checker.transactions.level import (
     CAUSAL,
     COMMITTED,
     LEVELS,
+    ORDERS,
     PARALLEL,
     PLAIN,
     PREFIX,
@@ -36,7 +36,6 @@ from weaklink.checker.transactions.level import (
     STRONG,
     UNCOMMITTED,
     VIEW,
-    WEAKER,
     Level,
     implied,
     level as named,
@@ -53,18 +52,12 @@ HARD = 200  # the same for snapshot isolation, where parallel snapshot isolation
 
 STRICTEST = Level(SERIALIZABLE, STRONG)
 AT_ONCE = {VIEW: "view", ATOMIC: "atomic"}
-_SERIAL = Shape(1, to_end=False, rules=(ORDER, ANTI))
 SHAPES = {
-    UNCOMMITTED: Shape(1, to_end=False, rules=()),
-    COMMITTED: Shape(1, to_end=False, rules=()),
-    VIEW: Shape(1, to_end=False, rules=()),
-    ATOMIC: Shape(1, to_end=False, rules=()),
-    CAUSAL: Shape(1, to_end=False, rules=(ORDER,)),
-    PARALLEL: Shape(1, to_end=False, rules=(ORDER,)),
-    PREFIX: Shape(2, to_end=True, rules=(ORDER, ANTI)),
-    SNAPSHOT: Shape(2, to_end=False, rules=(ORDER, ANTI, APART), apart=True),
-    REPEATABLE: _SERIAL,
-    SERIALIZABLE: _SERIAL,
+    **dict.fromkeys((UNCOMMITTED, COMMITTED, VIEW, ATOMIC), Shape(1, rules=())),
+    **dict.fromkeys((CAUSAL, PARALLEL), Shape(1, rules=(ORDER,))),
+    PREFIX: Shape(2, rules=(ORDER, ANTI), to_end=True),
+    SNAPSHOT: Shape(2, rules=(ORDER, ANTI, APART)),
+    **dict.fromkeys((REPEATABLE, SERIALIZABLE), Shape(1, rules=(ORDER, ANTI))),
 }
 
 
@@ -109,12 +102,7 @@ def judge_all(
         verdicts = {STRICTEST: search.valid("schedule")}
     else:
         verdicts = {}
-        quick = [
-            Level(name, order)
-            for order in ORDERS
-            for name in WEAKER
-            if name not in (*SLOW, REPEATABLE)
-        ]
+        quick = [level for level in LEVELS if level.isolation not in (*SLOW, REPEATABLE)]
         slow = [Level(name, order) for order in ORDERS for name in SLOW]
         for level in (*quick, *first, *slow):
             if stopped := budget.expired() if level not in first else None:
@@ -145,7 +133,6 @@ def _settled(level: Level, verdicts: Mapping[Level, Verdict]) -> Verdict | None:
 
 SEARCHED = (PARALLEL, PREFIX, SNAPSHOT, REPEATABLE, SERIALIZABLE)
 SLOW = (SERIALIZABLE, SNAPSHOT, PREFIX, PARALLEL, CAUSAL)  # the ones that mostly hold first
-ORDERS = (PLAIN, SESSION, STRONG)
 
 
 # Levels that one round of inference decides.
@@ -206,8 +193,7 @@ def _searched(observed: Observed, level: Level, budget: Budget) -> Verdict:
 def _helpers(level: Level) -> list[Level]:
     """Stronger levels, whose order serves as well. What a database promises less than strictly it
     mostly keeps strictly, and the more is known to precede, the sooner there is an order."""
-    orders = (STRONG, SESSION, PLAIN)
-    more = orders[: orders.index(level.order)]
+    more = ORDERS[ORDERS.index(level.order) + 1 :][::-1]
     if level.isolation != PARALLEL:
         return [Level(level.isolation, order) for order in more]
     helpers = [Level(name, order) for order in more for name in (SNAPSHOT, PARALLEL)]
@@ -346,7 +332,7 @@ class _Search:
         before = events.backwards()
         order, count, a, b = events.loop(precedence.schedule)(
             self._wished, events.nodes, events.halves, keys,
-            int(events.shape.apart), *before, versions,
+            int(APART in events.shape.rules), *before, versions,
         )  # fmt: skip
         if count < self._size:
             return a, b
@@ -369,7 +355,7 @@ class _Search:
         at[order] = np.arange(len(order))
         known = slice(events.count)
         is_kept = bool(np.all(at[events.source[known]] < at[events.target[known]]))
-        apart = int(events.shape.apart)
+        apart = int(APART in events.shape.rules)
         return is_kept and events.loop(precedence.replay)(
             order, events.halves, events.observed.keys, apart, events.versions, events.reads
         )

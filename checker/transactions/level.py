@@ -69,6 +69,7 @@ STRICT = ("strict", "strict serializable", "strict serializability", "pl ss")
 EACH_KEY = ("linearizable keys", "linearizable for each key")
 
 PLAIN, SESSION, STRONG = "", "strong session", "strong"
+ORDERS = (PLAIN, SESSION, STRONG)  # each implies those before it
 
 
 def _words(name: str) -> str:
@@ -98,7 +99,7 @@ class Level(Struct, frozen=True):
         return f"{self.order} {self.isolation}".strip()
 
 
-LEVELS = tuple(Level(name, order) for order in (PLAIN, SESSION, STRONG) for name in WEAKER)
+LEVELS = tuple(Level(name, order) for order in ORDERS for name in WEAKER)
 KEYS = Level(EACH_KEY[1])  # none of these: it neither follows from serializable nor implies it
 
 
@@ -131,7 +132,7 @@ def implied(level: Level) -> tuple[Level, ...]:
     ['read atomic', 'monotonic atomic view', 'read committed', 'read uncommitted']
     """
     levels = {level: None}
-    for each in (orders := (PLAIN, SESSION, STRONG))[: orders.index(level.order) + 1][::-1]:
+    for each in reversed(ORDERS[: ORDERS.index(level.order) + 1]):
         todo = [level.isolation]
         for name in todo:
             levels[Level(name, each)] = None

@@ -1,4 +1,4 @@
-"""What came of transactions: who read each key from whom, and who wrote it.
+"""Finds out which transaction read from which, and which reads are wrong by themselves.
 
 A register's value names its writer, since no value is written twice; a list's last element does,
 and the list also tells in which order the writers before it came.

@@ -1,4 +1,4 @@
-"""Transactions as a history has them: what clients asked and were told, as columns.
+"""Reads the transactions of a history into columns, and says which line is malformed.
 
 A transaction is an operation `txn` with value `[["r", key, null], ["append", key, element], ...]`
 where keys hold lists, and `["w", key, value]` for `append` where they are registers. Its answer has
@@ -31,8 +31,7 @@ Column = np.ndarray[Any, np.dtype[Any]]
 
 SHAPE = '[["r", key, null], ["append", key, element], ...], or with w for append'
 
-_LISTS = frozenset({list, tuple})
-_READ = _LISTS | {type(None)}  # of a list
+_READ = frozenset({list, tuple, type(None)})  # of a list
 _PLAIN = frozenset({int, str, type(None)})
 
 
@@ -203,17 +202,18 @@ def _of_columns(columns: HistoryColumns, at: Column, told: Column) -> tuple[Any,
 
 def _of_ops(history: History, at: Column, told: Column) -> tuple[Any, ...]:
     """The last columns of Parts. Raises Unfit."""
-    asked = [history.ops[i] for i in at.tolist()]
+    _validate(history, "")
     answers = [history.ops[i].value for i in told.tolist()]
-    if not _are_transactions(asked, answers):
-        raise _wrong(history)
     rows = list(chain.from_iterable(answers))
     fs, keys, cells = zip(*rows, strict=True) if rows else ((), (), ())
     over_lists = APPEND in fs or (WRITE not in fs and _READ.issuperset(map(type, cells)))
     is_write = np.array([f != READ for f in fs], np.bool_)
     size, lists = np.zeros(len(fs), np.int64), list[Any]()
     if over_lists:
-        lists = [() if f != READ else cell or () for f, cell in zip(fs, cells, strict=True)]
+        lists = [cell if f == READ else None for f, cell in zip(fs, cells, strict=True)]
+        if not _READ.issuperset(map(type, lists)):
+            _validate(history, APPEND)  # it is a read before the first append
+        lists = [cell or () for cell in lists]
         size[:] = list(map(len, lists))
         cells = tuple(cell if f != READ else None for f, cell in zip(fs, cells, strict=True))
     tags = comparable([None, *cells, *chain.from_iterable(lists)])
@@ -245,58 +245,28 @@ def numbered(values: Sequence[Hashable]) -> Column:
     return np.fromiter(map(numbers.__getitem__, values), np.int64, len(values))
 
 
-def _are_transactions(asked: Sequence[Any], told: Sequence[Any]) -> bool:
-    """Whether there is nothing wrong with what was asked (ops) and told (their parts): looked at
-    all together, which is sooner done than one by one."""
-    if any(op.f != TXN or op.key is not UNSET for op in asked):
-        return False
-    columns = []
-    wanted = [op.value for op in asked]
-    for values in (wanted, told):
-        if not _LISTS.issuperset(map(type, values)):
-            return False
-        rows = list(chain.from_iterable(values))
-        if not _LISTS.issuperset(map(type, rows)) or not {3}.issuperset(map(len, rows)):
-            return False
-        columns.append(tuple(zip(*rows, strict=True)) or ((), (), ()))
-    (fs, keys, cells), (same_fs, same_keys, answers) = columns
-    if fs != same_fs or keys != same_keys or [*map(len, wanted)] != [*map(len, told)]:
-        return False
-    if fs.count(READ) + max(fs.count(APPEND), fs.count(WRITE)) < len(fs):
-        return False
-    reads = [answer for f, answer in zip(fs, answers, strict=True) if f == READ]
-    writes = [one == other for f, one, other in zip(fs, cells, answers, strict=True) if f != READ]
-    return all(writes) and (APPEND not in fs or _READ.issuperset(map(type, reads)))
-
-
-def _wrong(history: History) -> Unfit:
-    """The first line with which something is wrong, and what. Where nothing is by itself, keys hold
-    lists, and a read before the first append gives none."""
-    return _first(history, "") or _first(history, APPEND) or Unfit("no transaction", 0)
-
-
-def _first(history: History, over: str) -> Unfit | None:
-    """See `_wrong`; `over` is the one kind of write that there is, once that is known."""
+def _validate(history: History, over: str) -> None:
+    """Raises Unfit for the first line that is wrong. `over` is the one kind of write that there is,
+    once that is known."""
     for at in history.invoked:
         op, done = history.ops[at], history.partner[at]
         if op.f != TXN:
-            return Unfit(f"{op.f} is no transaction: the operation is called {TXN}", at)
+            raise Unfit(f"{op.f} is no transaction: the operation is called {TXN}", at)
         if op.key is not UNSET:
             named = f"key {wording.value(op.key)}"
-            return Unfit(f"{named}: a transaction names its keys in its value", at)
+            raise Unfit(f"{named}: a transaction names its keys in its value", at)
         lines = [(at, op.value)]
         if done >= 0 and history.ops[done].type == OK:
             lines.append((done, history.ops[done].value))
         for line, value in lines:
             if not isinstance(value, (list, tuple)):
-                return Unfit(f"a transaction is {SHAPE}, not {wording.value(value)}", line)
+                raise Unfit(f"a transaction is {SHAPE}, not {wording.value(value)}", line)
             for part in value:
                 if why := _misshapen(part, over):
-                    return Unfit(why, line)
+                    raise Unfit(why, line)
                 over = over or (part[0] if part[0] != READ else "")
         if len(lines) == 2 and (why := _no_answer(op.value, lines[1][1], over)):
-            return Unfit(why, done)
-    return None
+            raise Unfit(why, done)
 
 
 def _misshapen(part: Any, over: str) -> str:

@@ -1,4 +1,4 @@
-"""The loops over events: what precedes what, what follows from that, and schedules that keep it.
+"""The inner loops of the transaction checker: sorting, inferring and scheduling events.
 
 An event is a number; so is a chain, a sequence of events each of which precedes the next. Edges are
 columns, `source` before `target`, of which the first `count` are in use. Each loop is a kernel: it
@@ -228,9 +228,7 @@ def infer(
                     continue
                 t2 = writers.txn[low]
                 a = halves * t2 + half
-                if (
-                    t1 < 0
-                ):  # R saw the first value: it comes before every writer, and after this one
+                if t1 < 0:  # R saw the first value: it is before every writer, yet after this one
                     a, b = halves * r, a
                     is_closed = True
                 else:
