@@ -32,9 +32,8 @@ order is known. Result.data counts how far behind the reads were, where the orde
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from heapq import heappop, heappush
 from itertools import accumulate
 from typing import Any
 
@@ -43,11 +42,11 @@ from msgspec.structs import replace
 
 from weaklink.checker import wording
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT
-from weaklink.checker.calls import Unfit
+from weaklink.checker.calls import Unfit, greatest_so_far
 from weaklink.checker.decide.decide import Deciding, KeyVerdict, decide, verdict_of
 from weaklink.checker.decide.rounds import Rounds
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.encode.tasks import FOREVER, Encoded, Task, columns
+from weaklink.checker.encode.tasks import FOREVER, Task, columns
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import Chain, Violation
 from weaklink.checker.explain.core import Explanation, real_time
@@ -59,19 +58,12 @@ from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.common import Meter, Progress
 from weaklink.checker.violation import DRAWN
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.checker import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Anomaly,
-    Budget,
-    Edge,
-    Result,
-)
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
 from weaklink.harness.history import History
 
-TIME, VERSIONS, BACK = "time", "versions", "back"
+Tasks = Sequence[Task]
+Explain = Callable[[Budget], Anomaly]  # tells what is wrong with a key; only a few are asked to
 
 
 class Bounds(Struct, frozen=True):
@@ -80,15 +72,6 @@ class Bounds(Struct, frozen=True):
     time: Nanos | None
     versions: int | None
     monotone: bool
-
-
-class BadKey(Struct, frozen=True):
-    """A key for which there is no order: by which bound, with the tasks that the decision is of."""
-
-    bound: str
-    tasks: Sequence[Task]
-    verdict: KeyVerdict | None = None
-    back: tuple[Task, Task] | None = None
 
 
 class BoundedStaleness:
@@ -115,142 +98,72 @@ class BoundedStaleness:
             stretched = encode(history, Kv(), "key", early)
         except Unfit as error:
             return Result(UNKNOWN, str(error))
-        judging = _Judging(history, encoded, stretched, self._bounds)
-        return judging.result(self._memory, budget)
-
-
-class _Judging:
-    """One history: key by key."""
-
-    def __init__(
-        self, history: History, encoded: Encoded, stretched: Encoded, bounds: Bounds
-    ) -> None:
-        self._history = history
-        self._encoded, self._stretched = encoded, stretched
-        self._bounds = bounds
-        fs = [[task.f for task in tasks] for tasks in encoded.tasks]
-        self._models = [Kv().of(asked) for asked in fs]
-        self._chains = [
-            _chain(model, tasks, history)
-            for model, tasks in zip(self._models, encoded.tasks, strict=True)
-        ]
-
-    def result(self, memory_limit: int, budget: Budget) -> Result:
-        """The verdict over all keys."""
-        violations: dict[int, BadKey] = {}
-
-        def report(place: int, violation: BadKey | None) -> None:
-            if violation is not None:
-                violations[place] = violation
-
-        works = {place: partial(self._decide, place) for place in range(len(self._encoded.keys))}
-        rounds = Rounds(works, memory_limit, report)
+        each = zip(encoded.keys, encoded.tasks, stretched.tasks, strict=True)
+        keys = [_Key(history, self._bounds, *one) for one in each]
+        found: dict[int, Explain | None] = {}
+        works = {place: key.decide for place, key in enumerate(keys)}
+        rounds = Rounds(works, self._memory, found.__setitem__)
         rounds.run(budget)
-        left, stopped = rounds.reached, rounds.stopped
-        data = self._data(sorted(violations), len(left))
-        if violations:
-            anomalies = tuple(
-                self._explain(place, violations[place], budget)
-                for place in sorted(violations)[:DRAWN]
-            )
-            more = "" if len(violations) == 1 else f" (and {len(violations) - 1} more keys)"
-            said = anomalies[0].headline + wording.keys(anomalies[0].key, len(violations))
+        bad = {place: tell for place in sorted(found) if (tell := found[place])}
+        decided = len(keys) - len(rounds.reached)
+        data = {"keys": len(keys), "decided": decided, "invalid_keys": [keys[i].name for i in bad]}
+        data |= _lags(keys, history)
+        if bad:
+            anomalies = tuple(tell(budget) for tell in [*bad.values()][:DRAWN])
+            more = "" if len(bad) == 1 else f" (and {len(bad) - 1} more keys)"
+            said = anomalies[0].headline + wording.keys(anomalies[0].key, len(bad))
             return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
-        if left:
-            keys = len(self._encoded.keys)
-            what = f"{stopped}: {keys - len(left)} of {keys} keys decided"
-            return Result(UNKNOWN, what, data)
+        if rounds.reached:
+            return Result(UNKNOWN, f"{rounds.stopped}: {decided} of {len(keys)} keys decided", data)
         return Result(VALID, None, data)
 
-    def _decide(
-        self, place: int, meter: Meter, progress: Progress
-    ) -> Generator[None, None, BadKey | None]:
-        """Judge a key by each bound in turn; the first violation, or None."""
-        model, tasks = self._models[place], self._encoded.tasks[place]
-        stretched = self._stretched.tasks[place]
-        bounds = self._bounds
-        verdict = yield from decide(model, stretched, meter)
+
+class _Key:
+    """One key's tasks. In `stretched` the reads are called as much earlier as they may be behind.
+    `chain` is the order of its versions, where that is known."""
+
+    def __init__(
+        self, history: History, bounds: Bounds, name: Any, tasks: Tasks, stretched: Tasks
+    ) -> None:
+        self._history, self._bounds, self.name = history, bounds, name
+        self._tasks, self._stretched = tasks, stretched
+        self._model = Kv().of([task.f for task in tasks])
+        self.chain = _chain(self._model, tasks, history)
+
+    def decide(self, meter: Meter, progress: Progress) -> Generator[None, None, Explain | None]:
+        """Judge the key by each bound in turn, up to the first that it breaks."""
+        verdict = yield from decide(self._model, self._stretched, meter)
         if not verdict.valid:
-            return BadKey(TIME, stretched, verdict)
-        if bounds.versions is not None:
-            verdict = yield from self._decide_versions(place, bounds.versions, meter)
+            return partial(self._too_old, verdict)
+        if (allowed := self._bounds.versions) is not None:
+            verdict = yield from self._decide_versions(allowed, meter)
             if not verdict.valid:
-                return BadKey(VERSIONS, tasks, verdict)
-        chain = self._chains[place]
-        if bounds.monotone and chain is not None:
-            back = first_back(chain, self._history)
-            if back is not None:
-                return BadKey(BACK, tasks, back=back)
+                return partial(self._too_many_versions, verdict, allowed)
+        if self._bounds.monotone and self.chain and (back := first_back(self.chain, self._history)):
+            return partial(self._went_back, *back)
         return None
 
-    def _decide_versions(self, place: int, versions: int, meter: Meter) -> Deciding:
-        model, tasks = self._models[place], self._encoded.tasks[place]
+    def _decide_versions(self, allowed: int, meter: Meter) -> Deciding:
+        model, tasks = self._model, self._tasks
         if append_only.is_fit(model, tasks):
-            end = yield from append_only.first_violation(model, tasks, versions)
+            end = yield from append_only.first_violation(model, tasks, allowed)
             return verdict_of(columns(tasks), end, "growing")
-        chain = self._chains[place]
-        if chain is not None and append_only.ordered(chain, FOREVER - 1, versions) is None:
+        if self.chain and append_only.ordered(self.chain, FOREVER - 1, allowed) is None:
             return KeyVerdict(True, "positions")
-        verdict = yield from decide(Recent(model, versions), telling(model, tasks), meter)
-        return verdict
-
-    def _data(self, bad: Sequence[int], left: int) -> dict[str, Any]:
-        chains = [chain for chain in self._chains if chain is not None]
-        lags = [lag for chain in chains for lag in behind(chain, self._history).values()]
-        return {
-            "keys": len(self._encoded.keys),
-            "decided": len(self._encoded.keys) - left,
-            "invalid_keys": [self._encoded.keys[place] for place in bad],
-            "keys_with_known_order": len(chains),
-            "reads": len(lags),
-            "stale_reads": sum(versions > 0 for versions, _ in lags),
-            "versions_behind": max((versions for versions, _ in lags), default=0),
-            "ms_behind": round(max((time for _, time in lags), default=0) / 1e6, 3),
-        }
+        return (yield from decide(Recent(model, allowed), telling(model, tasks), meter))
 
     # --- words and pictures
 
-    def _explain(self, place: int, violation: BadKey, budget: Budget) -> Anomaly:
-        history, key, faults = self._history, self._encoded.keys[place], background(self._history)
-        if violation.back is not None:
-            last, story = tell_back(history, *violation.back)
-            anomaly = anomaly_of(history, key, violation.tasks, last, story, faults)
-            return replace(anomaly, headline="a node went back to an older version")
-        assert violation.verdict is not None
-        if violation.bound == TIME:
-            anomaly = explain(
-                history,
-                self._models[place],
-                key,
-                violation.tasks,
-                violation.verdict,
-                faults,
-                budget,
-            )
-            return self._timed(anomaly)
-        chain = self._chains[place]
-        late = None if chain is None else append_only.ordered(chain, FOREVER - 1, self._allowed)
-        if chain is None or late is None:
-            model = Recent(self._models[place], self._allowed)
-            tasks = telling(self._models[place], violation.tasks)
-            anomaly = explain(history, model, key, tasks, violation.verdict, faults, budget)
-            return replace(anomaly, sentence=anomaly.sentence + f"; {_are(self._allowed)} allowed")
-        return self._counted(place, chain, late)
-
-    @property
-    def _allowed(self) -> int:
-        assert self._bounds.versions is not None
-        return self._bounds.versions
-
-    def _timed(self, anomaly: Anomaly) -> Anomaly:
+    def _too_old(self, verdict: KeyVerdict, budget: Budget) -> Anomaly:
         """What is told of the stretched history, with the bound in it."""
-        bound = self._bounds.time
+        history, bound = self._history, self._bounds.time
+        anomaly = self._explained(self._model, self._stretched, verdict, budget)
         if bound is None:
             return anomaly
+        reads = {history.index(at) for at, op in enumerate(history) if op.f == "read"}
+        label = f"had returned more than {show(bound)} before"
         edges = tuple(
-            Edge(e.source, e.target, e.kind, f"had returned more than {show(bound)} before")
-            if e.kind == "rt" and self._is_read(e.target)
-            else e
+            replace(e, label=label) if e.kind == "rt" and e.target in reads else e
             for e in anomaly.edges
         )
         sentence = f"{anomaly.sentence}; at most {show(bound)} behind is allowed"
@@ -259,27 +172,55 @@ class _Judging:
             said += f", more than {show(bound)} earlier"
         return replace(anomaly, sentence=sentence, edges=edges, headline=said)
 
-    def _is_read(self, index: int) -> bool:
-        history = self._history
-        return any(history.index(at) == index and op.f == "read" for at, op in enumerate(history))
-
-    def _counted(self, place: int, chain: Chain, late: Violation) -> Anomaly:
-        """A read that is too many versions behind."""
-        history = self._history
+    def _too_many_versions(self, verdict: KeyVerdict, allowed: int, budget: Budget) -> Anomaly:
+        limit = f"{_versions(allowed)} {'is' if allowed == 1 else 'are'} allowed"
+        late = append_only.ordered(self.chain, FOREVER - 1, allowed) if self.chain else None
+        if self.chain is None or late is None:
+            tasks = telling(self._model, self._tasks)
+            anomaly = self._explained(Recent(self._model, allowed), tasks, verdict, budget)
+            return replace(anomaly, sentence=f"{anomaly.sentence}; {limit}")
         last = max(late.tasks[:2], key=lambda task: task.ret if task.must else -1)
-        story = counters_and_lists.tell(history, late, last)
-        sentence, said = story.sentence, "writes took effect in another order than they were made"
-        if late.tasks[1].f == "read":
-            count, _ = behind(chain, history)[late.tasks[1].at]
-            sentence += f": {_versions(count)} behind, where {_are(self._allowed)} allowed"
-            said = f"a read was {_versions(count)} behind, where {_are(self._allowed)} allowed"
-        story = replace(story, sentence=sentence)
-        key, tasks = self._encoded.keys[place], self._encoded.tasks[place]
-        anomaly = anomaly_of(history, key, tasks, last, story, background(history))
-        return replace(anomaly, headline=said)
+        story = counters_and_lists.tell(self._history, late, last)
+        if late.tasks[1].f != "read":
+            return self._told(
+                last, story, "writes took effect in another order than they were made"
+            )
+        count, _ = behind(self.chain, self._history)[late.tasks[1].at]
+        how = f"{_versions(count)} behind, where {limit}"
+        story = replace(story, sentence=f"{story.sentence}: {how}")
+        return self._told(last, story, f"a read was {how}")
+
+    def _went_back(self, first: Task, second: Task, budget: Budget) -> Anomaly:
+        after, what = phrases.after(self._history, second, first), "went back to an older version"
+        edges = (real_time(first.at, second.at),)
+        story = Explanation((first, second), edges, f"{after}: the node {what}")
+        return self._told(second, story, f"a node {what}")
+
+    def _explained(
+        self, model: Model, tasks: Tasks, verdict: KeyVerdict, budget: Budget
+    ) -> Anomaly:
+        faults = background(self._history)
+        return explain(self._history, model, self.name, tasks, verdict, faults, budget)
+
+    def _told(self, last: Task, story: Explanation, headline: str) -> Anomaly:
+        faults = background(self._history)
+        anomaly = anomaly_of(self._history, self.name, self._tasks, last, story, faults)
+        return replace(anomaly, headline=headline)
 
 
-def _chain(model: Model, tasks: Sequence[Task], history: History) -> Chain | None:
+def _lags(keys: Sequence[_Key], history: History) -> dict[str, Any]:
+    chains = [key.chain for key in keys if key.chain]
+    lags = [lag for chain in chains for lag in behind(chain, history).values()]
+    return {
+        "keys_with_known_order": len(chains),
+        "reads": len(lags),
+        "stale_reads": sum(versions > 0 for versions, _ in lags),
+        "versions_behind": max((versions for versions, _ in lags), default=0),
+        "ms_behind": round(max((time for _, time in lags), default=0) / 1e6, 3),
+    }
+
+
+def _chain(model: Model, tasks: Tasks, history: History) -> Chain | None:
     """The order of a key's versions where it is known."""
     if append_only.is_fit(model, tasks):
         chain = append_only.chain(model, tasks)
@@ -289,10 +230,6 @@ def _chain(model: Model, tasks: Sequence[Task], history: History) -> Chain | Non
 
 def _versions(count: int) -> str:
     return f"{count} version{'' if count == 1 else 's'}"
-
-
-def _are(count: int) -> str:
-    return f"{_versions(count)} {'is' if count == 1 else 'are'}"
 
 
 # How far behind the reads of a key were, where the order of its versions is known.
@@ -343,43 +280,25 @@ def first_back(chain: Chain, history: History) -> tuple[Task, Task] | None:
     """Two reads answered by one node, the first returned before the second was called, of which
     the second saw an older version; those whose second returned first. None where there are none.
     """
-    pair: tuple[Task, Task] | None = None
-    for reads in _by_node(chain, history).values():
-        open_: list[tuple[int, int, int, Task]] = []  # by return: its rank, place
-        best: tuple[int, Task] | None = None  # the newest version seen by now
-        for number, (place, read) in enumerate(sorted(reads, key=lambda r: r[1].call)):
-            while open_ and open_[0][0] < read.call:
-                _, _, at, task = heappop(open_)
-                if best is None or at > best[0]:
-                    best = (at, task)
-            is_back = best is not None and best[0] > place
-            if is_back and best and (pair is None or read.ret < pair[1].ret):
-                pair = (best[1], read)
-            heappush(open_, (read.ret, number, place, read))
-    return pair
-
-
-def _by_node(chain: Chain, history: History) -> dict[Any, list[tuple[int, Task]]]:
     by_node: dict[Any, list[tuple[int, Task]]] = {}
-    for place, tasks in chain.readers.items():
-        for task in tasks:
-            node = history.ops[history.partner[task.at]].node
-            if task.f == "read" and node is not UNSET:
-                by_node.setdefault(node, []).append((place, task))
-    return by_node
-
-
-def tell_back(history: History, first: Task, second: Task) -> tuple[Task, Explanation]:
-    """The story of two such reads; and the one that went back."""
-    sentence = f"{phrases.after(history, second, first)}: the node went back to an older version"
-    edges = (real_time(first.at, second.at),)
-    return second, Explanation((first, second), edges, sentence)
+    for place, task in _tasks(chain):
+        if task.f == "read" and (node := history.ops[history.partner[task.at]].node) is not UNSET:
+            by_node.setdefault(node, []).append((place, task))
+    pairs = []
+    for reads in by_node.values():
+        reads.sort(key=lambda read: read[1].ret)
+        newest = greatest_so_far(reads, lambda read: read[0])
+        for place, read in reads:
+            over = bisect_left(reads, read.call, key=lambda read: read[1].ret)
+            if over and newest[over - 1][0] > place:
+                pairs.append((newest[over - 1][1], read))
+    return min(pairs, key=lambda pair: pair[1].ret, default=None)
 
 
 # A register's versions in the order that its system says: `position` in every answer.
 
 
-def by_position(model: Model, tasks: Sequence[Task], history: History) -> Chain | None:
+def by_position(model: Model, tasks: Tasks, history: History) -> Chain | None:
     """The chain of a register with unique values, by the positions of its answers; a write without
     an answer stands where it was first seen. None where they do not say, or cannot be: the order
     is the system's word, and a reason to believe a history, not to disbelieve it."""
@@ -407,7 +326,7 @@ def by_position(model: Model, tasks: Sequence[Task], history: History) -> Chain 
     return _laid(tasks, changes, sorted(place, key=lambda v: place[v])) if is_known else None
 
 
-def _laid(tasks: Sequence[Task], changes: dict[Any, Task], order: list[Any]) -> Chain | None:
+def _laid(tasks: Tasks, changes: dict[Any, Task], order: list[Any]) -> Chain | None:
     """The chain of the values in this order, unless a compare-and-set is not next to what it
     compared with."""
     numbers = {value: number for number, value in enumerate([tag(None), *order])}
@@ -455,7 +374,7 @@ class Recent(Model):
         return OBSERVER if is_plain else UPDATE
 
 
-def telling(model: Model, tasks: Sequence[Task]) -> list[Task]:
+def telling(model: Model, tasks: Tasks) -> list[Task]:
     """The tasks that can make a difference. A refused compare-and-set that does not say what it saw
     says nothing here. A write of a register that has no answer, and whose value nobody saw, may not
     have happened; that it did could only make reads staler."""
