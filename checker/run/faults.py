@@ -6,13 +6,12 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
-from weaklink.harness.contracts.nemesis import FaultReport, kind_of
+from weaklink.harness.contracts.nemesis import kind_of
+from weaklink.harness.fault_interval import Event, events
 from weaklink.harness.history import History
-from weaklink.harness.op import Op
 
 INSTALLED = "installed"
 
@@ -40,9 +39,9 @@ class _Package(Struct):
     """What is known of one package of faults."""
 
     kind: str
-    fs: set[str]
-    whys: list[str]
-    counts: Counter[str]
+    fs: set[str] = set()
+    whys: list[str] = []
+    counts: Counter[str] = field(default_factory=Counter)
     asked: int = 0
     installed: int = 0
     ends: int = 0
@@ -61,8 +60,7 @@ class Faults:
 
     def check(self, history: History, budget: Budget) -> Result:
         """Figures for each package: asked, installed, and what the drivers counted."""
-        packages = _packages(acts(history))
-        seen = {name: _tally(name[0], package) for name, package in packages.items()}
+        seen = _packages(history)
         kinds = {kind for kind, _ in seen}
         problems = [f"no {kind} was ever asked for" for kind in self._expected if kind not in kinds]
         problems += [what for name in sorted(seen) if (what := _problem(seen[name]))]
@@ -72,41 +70,38 @@ class Faults:
         return Result(VALID, None, data)
 
 
-def _packages(acts: Sequence[Act]) -> dict[tuple[str, str], list[Act]]:
-    """Ops of the nemesis by kind and package. An op that never came back names no package: it is
+def _packages(history: History) -> dict[tuple[str, str], _Package]:
+    """What the nemesis did, by kind and package. An op without a report names no package: it is
     counted with the first of its kind."""
-    named: dict[tuple[str, str], list[Act]] = {}
-    lost = []
-    for act in acts:
-        if act.report is None:
-            lost.append(act)
-        else:
-            named.setdefault((act.kind, act.report.package), []).append(act)
-    for act in lost:
-        package = next((name for name in named if name[0] == act.kind), (act.kind, ""))
-        named.setdefault(package, []).append(act)
-    return named
+    packages: dict[tuple[str, str], _Package] = {}
+    for event in sorted(events(history), key=_is_silent):
+        if kind := kind_of(event.f):
+            name = kind.name, event.package
+            if _is_silent(event):
+                name = next((name for name in packages if name[0] == kind.name), (kind.name, ""))
+            _add(packages.setdefault(name, _Package(kind.name)), event, event.f in kind.starts)
+    return packages
 
 
-def _tally(kind: str, acts: Sequence[Act]) -> _Package:
-    seen = _Package(kind, {act.f for act in acts if act.starts}, [], Counter())
-    for act in acts:
-        report = act.report
-        if act.starts:
-            seen.asked += 1
-            if report is not None and report.state == INSTALLED:
-                seen.installed += 1
-            elif report is None:
-                seen.whys.append("it says nothing" if act.is_back else "it never came back")
-            elif report.why:
-                seen.whys.append(report.why)
-        elif report is not None:
-            seen.ends += 1
-        if report is not None:
-            for name, count in sorted(report.proof.items()):
-                if isinstance(count, (int, float)) and not isinstance(count, bool):
-                    seen.counts[name] += int(count)
-    return seen
+def _is_silent(event: Event) -> bool:
+    return event.done is None or not event.state
+
+
+def _add(seen: _Package, event: Event, starts: bool) -> None:
+    if starts:
+        seen.fs.add(event.f)
+        seen.asked += 1
+    if _is_silent(event):
+        if starts:
+            seen.whys.append("it never came back" if event.done is None else "it says nothing")
+        return
+    if not starts:
+        seen.ends += 1
+    elif event.state == INSTALLED:
+        seen.installed += 1
+    elif event.why:
+        seen.whys.append(event.why)
+    seen.counts.update({name: int(n) for name, n in event.proof.items() if type(n) in (int, float)})
 
 
 def _problem(seen: _Package) -> str | None:
@@ -142,35 +137,3 @@ def _figures(seen: _Package) -> dict[str, Any]:
         "installed": seen.installed,
         **{name: seen.counts[name] for name in sorted(seen.counts)},
     }
-
-
-class Act(Struct, frozen=True):
-    """One op of the nemesis: whether it came back, and its report, None where it has none that we
-    understand."""
-
-    f: str
-    kind: str
-    starts: bool
-    is_back: bool
-    report: FaultReport | None
-
-
-def acts(history: History) -> list[Act]:
-    """What the nemesis did, in order; only ops of a known kind of fault."""
-    performed = []
-    for i, op in enumerate(history.ops):
-        j = history.partner[i]
-        kind = kind_of(op.f) if op.process == "nemesis" else None
-        if kind is None or 0 <= j < i:
-            continue
-        done = history.ops[j] if j > i else None
-        starts = op.f in kind.starts
-        performed.append(Act(op.f, kind.name, starts, done is not None, _report(done)))
-    return performed
-
-
-def _report(op: Op | None) -> FaultReport | None:
-    try:
-        return None if op is None else msgspec.convert(op.value, FaultReport)
-    except msgspec.ValidationError:
-        return None
