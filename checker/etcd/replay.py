@@ -1,4 +1,4 @@
-"""All requests of a report are done again, in the order of their revisions.
+"""The checker `etcd`: replays all requests of a report in the order of their revisions.
 
 A *gap* is a revision that no answered transaction made. A lease was revoked there, or a request
 took effect whose answer was lost. A watch of all keys tells what changed in a gap, and etcd's tests

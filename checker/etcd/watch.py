@@ -1,4 +1,4 @@
-"""The promises of a watch: https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis
+"""The rules for etcd's watches: https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis
 
 Some can be judged by the responses alone (`Told.read`). The others need the changes of each
 revision (`Told.compare`), and these are only known once watches have said what unanswered requests

@@ -1,4 +1,4 @@
-"""The double barrier: all begin together, and nobody leaves before all have finished.
+"""Checkers of a double barrier: all begin together, and nobody leaves before all have finished.
 
 `size` participants meet in round after round. Each enters with an ephemeral znode, so one that dies
 is gone when its session has run out, and another client comes in its place. What is promised:

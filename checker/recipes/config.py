@@ -1,4 +1,4 @@
-"""Configurations behind a Ready file: who reads one reads it whole, and never an older one again.
+"""The checker `config`: a client reads a configuration whole, and never an older one afterwards.
 
 Configurations of a key are numbered in the order in which they were asked for, one after the other;
 a read says what it found in each part. A history is valid if and only if, for each key,

@@ -1,4 +1,4 @@
-"""Locks: nobody writes under a lock that another holds by now, judged by fencing token.
+"""Checkers of locks: nobody writes under a lock that another client holds by now.
 
 A lock's token is the czxid of its znode, which only grows. Who was paused past its session still
 believes that it holds the lock; nothing can keep it from asking, so the judge looks at what was

@@ -1,4 +1,4 @@
-"""Required evidence: a valid verdict on a history that shows too little is unknown."""
+"""Turns a valid verdict into unknown if the history shows less than the plan requires."""
 
 from __future__ import annotations
 

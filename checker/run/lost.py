@@ -1,5 +1,4 @@
-"""Lost elements: what was acknowledged as added to a set, and is missing when all is over; and what
-is there twice."""
+"""The checker `lost`: counts acknowledged elements of a set that are missing, or there twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Served again: whether all that had worked works once the faults are over."""
+"""Finds operations or nodes that worked before the faults, and do not work after them."""
 
 from __future__ import annotations
 

@@ -496,19 +496,9 @@ def _cycles(logs: Logs) -> Iterator[Error]:
 def _around(graph: nx.DiGraph[int], group: set[int]) -> list[int]:
     """A shortest cycle through the first transaction of a strongly connected group."""
     start = min(group)
-    came: dict[int, int] = {}
-    queue = [start]
-    for node in queue:
-        for following in graph[node]:
-            if following == start:
-                path = [node]
-                while path[-1] != start:
-                    path.append(came[path[-1]])
-                return path[::-1]
-            if following in group and following not in came:
-                came[following] = node
-                queue.append(following)
-    raise AssertionError("a strongly connected group has a cycle through each of its members")
+    tree = nx.bfs_tree(graph.subgraph(group), start)  # its nodes are in order, the nearest first
+    last = next(node for node in tree if graph.has_edge(node, start))
+    return list(nx.shortest_path(tree, start, last))
 
 
 # Lag: for how long a log had had a newer message than a process had polled.

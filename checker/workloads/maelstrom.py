@@ -1,5 +1,4 @@
-"""What Maelstrom checks beside Jepsen's workloads: echoes, broadcasts, and counters that agree in
-the end; and that answers have the form that its protocol asks for."""
+"""Maelstrom's own checkers: echoes, broadcasts, final counts, and well-formed answers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queues without an order: all that went in comes out (`total-queue`), or nothing else does."""
+"""Jepsen's checkers of queues without an order: `total-queue` and `unordered-queue`."""
 
 from __future__ import annotations
 
@@ -26,10 +26,9 @@ class TotalQueue:
 
     Values are counted. Invalid where one that was acknowledged never came out, or one came out that
     nobody tried to put in; that it came out twice is counted, and allowed unless `duplicates` is
-    false. A dequeue without an
-    answer may have taken one value, whichever it was, or that which it names: a queue that gives
-    each value once keeps no other. Unknown where what is missing may still be in the queue, which
-    nobody found empty at the end, or may have gone to a drain without an answer.
+    false. A dequeue without an answer may have taken one value: the one that it names, or else any.
+    Unknown where what is missing may still be in the queue, which nobody found empty at the end, or
+    may have gone to a drain without an answer.
     """
 
     name = "total-queue"

@@ -1,4 +1,4 @@
-"""Sets: the last read has what was added (`set`), or all do from some time on (`set-full`)."""
+"""Jepsen's checkers of sets: `set` judges the last read, and `set-full` every read."""
 
 from __future__ import annotations
 
