@@ -11,7 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from tests.checker.service import Service
-from tests.checker.test_zookeeper import MODES, judge
+from tests.checker.zookeeper.test_guarantee import MODES, judge
 from tests.seeds import Seeds
 from weaklink.checker.zookeeper.log import ask_for_fields
 from weaklink.harness.contracts.protocol import Dump

@@ -11,7 +11,9 @@ import pytest
 
 HERE = Path(__file__).parent
 KERNELS = (  # whose tests ask all kernels
-    "columns", "dive", "kernel", "small_keys", "texts", "together", "unique", "unique_keys",
+    "encode/test_encode.py", "search/test_dive.py", "search/test_walk.py",
+    "search/test_small_keys.py", "search/test_texts.py", "decide/test_together.py",
+    "exact/test_unique_values.py", "exact/test_blocks.py", "transactions/test_levels.py",
 )  # fmt: skip
 LAST = """
 import numpy as np
@@ -36,8 +38,7 @@ def looked_at(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.real
 @pytest.mark.timeout(1200)
 def test_no_kernel_leaves_its_arrays(tmp_path: Path) -> None:
-    files = [str(HERE / f"test_{name}.py") for name in KERNELS]
-    files += [str(HERE / "transactions/test_levels.py")]
+    files = [str(HERE / name) for name in KERNELS]
     done = looked_at(tmp_path, "-m", "pytest", "-q", "--real", "-p", "no:cacheprovider", *files)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-1000:]
 

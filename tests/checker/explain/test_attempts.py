@@ -192,7 +192,7 @@ def test_a_reentrant_lock_says_how_often_it_is_held() -> None:
 
 
 def test_a_lock_is_not_said_to_be_held_because_its_release_is_not_in_the_core() -> None:
-    history = load(Path(__file__).parent / "cases" / "token-given-twice.jsonl")
+    history = load(Path(__file__).parents[1] / "cases" / "token-given-twice.jsonl")
     (only,) = tried(history, "fenced-lock")
     assert only.refusals[0].why == "returned 34, but the lock is free, after token 34"
 

@@ -210,7 +210,7 @@ def test_sentences_use_the_words_of_the_model(name: str, cases: Iterator[Told]) 
     "case", ["counter-guilty-read-not-named", "two-answers-not-named", "answer-said-not-to-matter"]
 )
 def test_counters_that_were_once_explained_wrongly(case: str) -> None:
-    history = load(Path(__file__).parent / "cases" / f"{case}.jsonl")
+    history = load(Path(__file__).parents[1] / "cases" / f"{case}.jsonl")
     one = told(MODELS["counter"](), History([replace(op, index=i) for i, op in enumerate(history)]))
     assert one
     test_the_answers_that_are_named_are_impossible_without_any_other(iter([one]))

@@ -26,7 +26,7 @@ from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE, OK, Op
 from weaklink.harness.readers.foreign import load
 
-CASES = Path(__file__).parent / "cases"
+CASES = Path(__file__).parents[1] / "cases"
 HARD = {
     "fifo-slow": "fifo-queue",
     "undecided-fifo-queue": "fifo-queue",

@@ -10,8 +10,8 @@ import random_sets
 from boxes import ranked
 from by_hand import merged, ok
 from oracle import is_legal
-from test_monitors import first
 
+from tests.checker.exact.test_containers import first
 from tests.seeds import Seeds
 from weaklink import check
 from weaklink.checker.encode.tasks import Task, until
