@@ -105,7 +105,7 @@ def _recorded(ops: list[Op]) -> History:
 def _model(model: Any) -> Model:
     if isinstance(model, str):
         return named(model)
-    if callable(model.initial) and callable(model.step):
+    if all(callable(getattr(model, method, None)) for method in ("initial", "step")):
         return _as_model(model() if isinstance(model, type) else model)
     raise UserError(
         f"a model has `initial()` and `step(state, f, value, result)`, which {model!r} has not"
