@@ -1,5 +1,5 @@
 """Values and operations as a sentence names them. Labels in pictures and tables are shorter, and
-are made by harness/report/words.py."""
+are made by harness/report/labels.py."""
 
 from __future__ import annotations
 

@@ -30,9 +30,9 @@ class Weaklink:
         """Run a plan with overrides ("seed=3", "system.bug=x"), and return what came of it. Fails
         the test with the verdict, the reason and the folder where a check does not come out as the
         plan expects, or is unknown."""
-        from weaklink.harness.commands.words import paragraph
+        from weaklink.harness.commands.paragraph import paragraph
         from weaklink.harness.library import carried_out
-        from weaklink.harness.report.words import visible
+        from weaklink.harness.report.labels import visible
 
         outcome, loaded = carried_out(plan, changes, self._folder / "results")
         if outcome.exit:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from weaklink.harness import build, nights
 from weaklink.harness.causes import morning
 from weaklink.harness.clock import SECOND, Nanos, show
-from weaklink.harness.commands import failures, junit, load, words
+from weaklink.harness.commands import failures, junit, load, paragraph
 from weaklink.harness.commands.again import program, run_command
 from weaklink.harness.commands.attempt import Hands, attempt, outcome_of, patience
 from weaklink.harness.commands.failures import FailedRuns, Saved
@@ -35,7 +35,7 @@ from weaklink.harness.explore.faults import unpromised
 from weaklink.harness.outcome import RunResult, gist, judge
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.progress import LINE_EVERY
-from weaklink.harness.report.words import clean, several
+from weaklink.harness.report.labels import clean, several
 from weaklink.harness.run import passing
 from weaklink.harness.settings import Value
 from weaklink.harness.situations import NOBODY, Situation
@@ -234,8 +234,8 @@ class _Campaign:
             paragraphs = failures.told(summary, self._failed, self._tally.retried)
             paragraphs += self._undecided()
             paragraphs += _met(self._situations, len(self._outcomes))
-            paragraphs += words.never_seen(self._tally.reached)
-            words.say_all(self._outcomes, paragraphs)
+            paragraphs += paragraph.never_seen(self._tally.reached)
+            paragraph.say_all(self._outcomes, paragraphs)
 
     def _excused(self) -> tuple[int, ...]:
         """The exit code of runs of which nobody knows, where that may be, but not of all runs."""
@@ -324,11 +324,11 @@ class _Campaign:
             if outcome.exit == EXIT_WRONG and outcome.folder and not piece.is_smallest:
                 self._to_shrink.append(outcome)
             notes = [f"drawn for this run: {_shared([values])}"] if values else []
-            words.say_run(replace(outcome, notes=(*outcome.notes, *notes)), piece.plan)
+            paragraph.say_run(replace(outcome, notes=(*outcome.notes, *notes)), piece.plan)
         if time.monotonic() - self._said > LINE_EVERY:
             self._said = time.monotonic()
             self._save_tally()
-            tally = words.count([one.exit for one in self._outcomes])
+            tally = paragraph.count([one.exit for one in self._outcomes])
             say(f"runs so far: {tally}", err=True)
 
     def _shrunk(self, failure: str, small: Smaller) -> None:

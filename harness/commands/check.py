@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.clock import SECOND
-from weaklink.harness.commands import words
+from weaklink.harness.commands import paragraph
 from weaklink.harness.commands.crew import cores
 from weaklink.harness.commands.load import duration_of, run_folder
 from weaklink.harness.commands.terminal import say, say_json
@@ -34,8 +34,8 @@ from weaklink.harness.op import OK
 from weaklink.harness.own_module import own
 from weaklink.harness.readers.names import Names
 from weaklink.harness.readers.notes import notes
+from weaklink.harness.report.labels import clean, file_name, several, visible
 from weaklink.harness.report.text import lines, summary
-from weaklink.harness.report.words import clean, file_name, several, visible
 from weaklink.harness.store import ask_inside
 
 if TYPE_CHECKING:
@@ -472,7 +472,7 @@ def _ms(since: float) -> float:
 
 
 def _line(checked: Checked) -> str:
-    plain = words.STALENESS if checked.model == STALENESS else words.LINEARIZABLE
+    plain = paragraph.STALENESS if checked.model == STALENESS else paragraph.LINEARIZABLE
     statement = checked.data.get("statement")
     statement = statement or (
         checked.verdict if _workload(checked.model) else plain[checked.verdict]

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from weaklink.harness.build import system_name
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.commands import load, words
+from weaklink.harness.commands import load, paragraph
 from weaklink.harness.commands.again import replay_command
 from weaklink.harness.commands.run import plain, write_index
 from weaklink.harness.commands.terminal import say, say_json
@@ -18,7 +18,7 @@ from weaklink.harness.error import PlanError, UserError
 from weaklink.harness.exit_code import EXIT_BROKEN, worst_within
 from weaklink.harness.outcome import Judged, headline, judge
 from weaklink.harness.report.gallery import ANOMALIES, DRAWN
-from weaklink.harness.report.words import clean
+from weaklink.harness.report.labels import clean
 from weaklink.harness.run import check_all, of_a_part
 from weaklink.harness.store import StoredRun, ask_inside, load_run
 
@@ -89,10 +89,10 @@ def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
     if json:
         say_json(plain(again.run.plan, folder, again.judged, code))
         return code
-    summary = words.verdicts(system_name(again.run.plan), again.judged, code)
+    summary = paragraph.verdicts(system_name(again.run.plan), again.judged, code)
     said = clean(headline(again.judged))
     say(f"{folder}: {said}\n  {summary}" if said else f"{folder}: {summary}")
-    for text in words.reasons(again.judged):
+    for text in paragraph.reasons(again.judged):
         say(f"  {text}")
     for note in again.notes:
         say(f"  note: {note}")

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.build import load_plan, system_of
 from weaklink.harness.clock import Nanos, typed
-from weaklink.harness.commands import junit, load, words
+from weaklink.harness.commands import junit, load, paragraph
 from weaklink.harness.commands.again import program, replay_command, run_command
 from weaklink.harness.commands.attempt import (
     HERE,
@@ -82,8 +82,8 @@ def run(
     finally:
         finish(outcomes, flags.results, report)
     if not json and len(outcomes) > 1:
-        unseen = words.never_seen(*(outcome.reached for outcome in outcomes))
-        words.say_all(outcomes, [*_failures(outcomes), *unseen])
+        unseen = paragraph.never_seen(*(outcome.reached for outcome in outcomes))
+        paragraph.say_all(outcomes, [*_failures(outcomes), *unseen])
     return worst_across([outcome.exit for outcome in outcomes])
 
 
@@ -121,7 +121,7 @@ def _say(outcome: RunResult, plan: Plan, *, json: bool) -> None:
         error = {"error": "; ".join(outcome.notes)} if outcome.exit == EXIT_BROKEN else {}
         say_json(plain(plan, outcome.folder, outcome.results, outcome.exit) | error)
     else:
-        words.say_run(outcome, plan)
+        paragraph.say_run(outcome, plan)
 
 
 def finish(
@@ -209,7 +209,8 @@ def _failures(outcomes: Sequence[RunResult]) -> list[str]:
     """A line for each run that did not come out as expected, with the command again."""
     failed = [outcome for outcome in outcomes if outcome.exit]
     return [
-        f"{words.count([run.exit])}: {run.plan}, seed {run.seed}: {run.command}" for run in failed
+        f"{paragraph.count([run.exit])}: {run.plan}, seed {run.seed}: {run.command}"
+        for run in failed
     ]
 
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from weaklink.harness import build
 from weaklink.harness.clock import SECOND, Nanos, show
-from weaklink.harness.commands import load, words
+from weaklink.harness.commands import load, paragraph
 from weaklink.harness.commands.again import run_command
 from weaklink.harness.commands.attempt import attempt, outcome_of, patience
 from weaklink.harness.commands.crew import carry_out
@@ -32,7 +32,7 @@ from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.outcome import Judged, RunResult, expected, wrongs
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report.brief import Shrinking, tell_shrinking
-from weaklink.harness.report.words import several
+from weaklink.harness.report.labels import several
 from weaklink.harness.run import check_all, run_plan
 from weaklink.harness.shrink import Failed, explicit, failed, removed, shrunk, with_fewer_choices
 from weaklink.harness.store import (
@@ -95,7 +95,7 @@ def shrink(name: str, *, budget: str, results: Path) -> int:
     if small is None:
         say(f"nothing smaller was found in {show(limit)}: the plan stays as it is")
         return int(load_results(folder).get("exit", EXIT_WRONG))
-    words.say_run(small.outcome, small.plan)
+    paragraph.say_run(small.outcome, small.plan)
     say(small.gain)
     return small.outcome.exit
 

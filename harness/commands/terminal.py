@@ -16,7 +16,7 @@ import msgspec
 import typer
 
 from weaklink.harness.error import UserError, raised_at, shortened
-from weaklink.harness.report.words import visible
+from weaklink.harness.report.labels import visible
 from weaklink.harness.store import LOG, ask_inside
 
 HISTORY_LENGTH = 1000

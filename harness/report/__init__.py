@@ -87,6 +87,6 @@ def draw(
 def index(results: Path, program: str = "weaklink") -> Path:
     """Write results/index.html and runs.html; returns the path of the first. The commands on it
     begin with `program`."""
-    from weaklink.harness.report import catalogue
+    from weaklink.harness.report import index_page
 
-    return catalogue.write(results, program)
+    return index_page.write(results, program)

@@ -29,12 +29,7 @@ from weaklink.harness.outcome import Judged, decisive, headline, unfinished
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report import blame
 from weaklink.harness.report.blame import Blame
-from weaklink.harness.report.lanes import core_of, index_calls, seen_in
-from weaklink.harness.report.markdown import as_block, as_code, as_text
-from weaklink.harness.report.notes import INVARIANTS, planted
-from weaklink.harness.report.page import environment, proof, style
-from weaklink.harness.report.text import why_in_order
-from weaklink.harness.report.words import (
+from weaklink.harness.report.labels import (
     at_time,
     clean,
     describe,
@@ -44,6 +39,11 @@ from weaklink.harness.report.words import (
     visible,
     within,
 )
+from weaklink.harness.report.lanes import core_of, index_calls, seen_in
+from weaklink.harness.report.markdown import as_block, as_code, as_text
+from weaklink.harness.report.notes import INVARIANTS, planted
+from weaklink.harness.report.page import environment, proof, style
+from weaklink.harness.report.text import why_in_order
 from weaklink.harness.store import BRIEF, SHRUNK, decoded, write_json, write_whole
 from weaklink.harness.trail import Step, load_trail
 

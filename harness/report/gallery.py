@@ -12,11 +12,11 @@ from weaklink.harness.fault_interval import FaultInterval
 from weaklink.harness.history import Call, History
 from weaklink.harness.message_log import FILE as MESSAGES
 from weaklink.harness.outcome import capital
-from weaklink.harness.report import anomaly as picture, explorer, spacetime, trail
+from weaklink.harness.report import anomaly as picture, anomaly_page, spacetime, trail
+from weaklink.harness.report.labels import clean, describe, file_name, show_value, who, within
 from weaklink.harness.report.lanes import core_of, index_calls, observed
 from weaklink.harness.report.notes import INVARIANTS, Notes
 from weaklink.harness.report.page import Drawn, say_plainly
-from weaklink.harness.report.words import clean, describe, file_name, show_value, who, within
 from weaklink.harness.trail import load_trail
 
 ANOMALIES = "anomalies"  # the folder
@@ -49,7 +49,7 @@ def draw(
         (folder / ANOMALIES).mkdir(parents=True, exist_ok=True)
     calls = index_calls(history) if anomalies else {}
     seen = observed(history.ops) if anomalies else []
-    source = explorer.source(history, calls, faults)
+    source = anomaly_page.source(history, calls, faults)
     stems = _stems([one for _, one in anomalies[:MAX_PICTURES]])
     titles = [_title(name, one) for name, one in anomalies]
     pages: list[Drawn] = []
@@ -63,8 +63,10 @@ def draw(
             )  # fmt: skip
             ready = path if notes.try_(f"anomalies/{path.name}", draw_) else None
             page = path.with_suffix(".html")
-            others = explorer.neighbours(stem, stems)
-            write = partial(explorer.write, explorer.Place(title, page, others), one, source)
+            others = anomaly_page.neighbours(stem, stems)
+            write = partial(
+                anomaly_page.write, anomaly_page.Place(title, page, others), one, source
+            )
             shown = page if notes.try_(f"anomalies/{page.name}", write) else None
             sent = folder / "messages.svg"
             tell = partial(spacetime.draw, sent, one, calls, faults)
@@ -74,7 +76,7 @@ def draw(
         pages.append(drawn)
     if len(stems) > 1:
         index = folder / ANOMALIES / "index.html"
-        notes.try_(f"anomalies/{index.name}", partial(explorer.write_index, index, pages))
+        notes.try_(f"anomalies/{index.name}", partial(anomaly_page.write_index, index, pages))
     return [*broken, *pages]
 
 

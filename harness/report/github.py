@@ -17,7 +17,7 @@ from weaklink.harness.causes import BACK, NEW, STILL, Cause, Morning, day
 from weaklink.harness.error import UserError
 from weaklink.harness.exit_code import EXIT_WRONG
 from weaklink.harness.report import brief
-from weaklink.harness.report.catalogue import title
+from weaklink.harness.report.index_page import title
 from weaklink.harness.report.markdown import as_block, as_text
 
 SEEN = (NEW, BACK, STILL)  # in the last night

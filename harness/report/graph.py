@@ -13,8 +13,8 @@ from weaklink.harness.contracts.checker import Anomaly, Edge
 from weaklink.harness.history import Call
 from weaklink.harness.report.canvas import fit, width, wrap
 from weaklink.harness.report.colour import INK, RED, SOFT
+from weaklink.harness.report.labels import clean, describe, who
 from weaklink.harness.report.lanes import core_of
-from weaklink.harness.report.words import clean, describe, who
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -14,7 +14,7 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.canvas import width
-from weaklink.harness.report.words import READS, describe, show_value
+from weaklink.harness.report.labels import READS, describe, show_value
 
 MAX_LANES, MAX_OPS, MAX_CORE = 11, 70, 12
 SIZE = 9.0  # points, of a bar's words

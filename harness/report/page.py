@@ -23,10 +23,10 @@ from weaklink.harness.outage import stalls
 from weaklink.harness.outcome import Judged, called, finding, headline
 from weaklink.harness.plan.model import Plan, hosts_in_words
 from weaklink.harness.report.colour import band_colour
+from weaklink.harness.report.labels import at_time, clean, show_value, visible
 from weaklink.harness.report.lanes import observed, observed_counts
 from weaklink.harness.report.notes import INVARIANTS, SAID, cause_in, follows, is_stopped, planted
 from weaklink.harness.report.panels import bands, events
-from weaklink.harness.report.words import at_time, clean, show_value, visible
 from weaklink.harness.store import BRIEF, write_whole
 
 if TYPE_CHECKING:

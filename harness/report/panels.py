@@ -13,7 +13,7 @@ from weaklink.harness.fault_interval import Event, FaultInterval, faults_of
 from weaklink.harness.history import History
 from weaklink.harness.report.canvas import figure, fit, sheet, width
 from weaklink.harness.report.colour import FAINT, INK, SOFT, band_colour
-from weaklink.harness.report.words import clean, show_value
+from weaklink.harness.report.labels import clean, show_value
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

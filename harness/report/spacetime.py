@@ -19,8 +19,8 @@ from weaklink.harness.history import Call
 from weaklink.harness.message_log import Sent, messages
 from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width
 from weaklink.harness.report.colour import INK, OUTCOME_COLOURS, RED, SOFT, band_colour
+from weaklink.harness.report.labels import at_time, clean, describe, show_value
 from weaklink.harness.report.lanes import core_of
-from weaklink.harness.report.words import at_time, clean, describe, show_value
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -12,8 +12,8 @@ from weaklink.harness.contracts.checker import Anomaly, Fold
 from weaklink.harness.history import Call
 from weaklink.harness.op import INFO, OK
 from weaklink.harness.report.graph import KINDS, OF_VALUES
+from weaklink.harness.report.labels import clean, describe, show_value, who, within
 from weaklink.harness.report.lanes import end_of
-from weaklink.harness.report.words import clean, describe, show_value, who, within
 
 MOST = 20  # operations; of more, those that were called last
 MOST_STARTS = 6  # states that a core may begin in, which are named

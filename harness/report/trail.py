@@ -10,7 +10,7 @@ from weaklink.harness.clock import Nanos
 from weaklink.harness.fault_interval import FaultInterval, faults_of
 from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width, wrap
 from weaklink.harness.report.colour import FAINT, INK, RED, SOFT, band_colour
-from weaklink.harness.report.words import at_time, clean
+from weaklink.harness.report.labels import at_time, clean
 from weaklink.harness.trail import Step
 
 WIDTH, MARGIN, LEFT = 1008.0, 22.0, 112.0

@@ -10,8 +10,8 @@ import pytest
 
 from weaklink.harness import build
 from weaklink.harness.assertion import Assertion, assertion_in
+from weaklink.harness.commands.paragraph import reasons
 from weaklink.harness.commands.report import judge_again
-from weaklink.harness.commands.words import reasons
 from weaklink.harness.contracts.database import Place
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import Role

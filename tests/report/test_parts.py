@@ -17,8 +17,8 @@ from weaklink.harness.op import FAIL, INFO, fail, info, invoke, ok
 from weaklink.harness.report import anomaly as picture, graph, latency, timeline
 from weaklink.harness.report.anomaly import window
 from weaklink.harness.report.canvas import fit, scale, width, wrap
+from weaklink.harness.report.labels import describe, file_name, show_value
 from weaklink.harness.report.lanes import MAX_CORE, MAX_LANES, choose, core_of, index_calls, lanes
-from weaklink.harness.report.words import describe, file_name, show_value
 
 
 def said(path: Path) -> str:

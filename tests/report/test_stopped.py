@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from weaklink.harness.commands.words import reasons, verdicts
+from weaklink.harness.commands.paragraph import reasons, verdicts
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
 from weaklink.harness.exit_code import EXIT_WRONG
 from weaklink.harness.nights import kept

@@ -35,9 +35,9 @@ from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.readers.foreign import load
 from weaklink.harness.report.graph import KINDS
+from weaklink.harness.report.labels import describe, who
 from weaklink.harness.report.lanes import index_calls
 from weaklink.harness.report.text import _plain, lines
-from weaklink.harness.report.words import describe, who
 
 FREE = "its answer does not matter"
 

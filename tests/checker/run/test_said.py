@@ -10,7 +10,7 @@ from weaklink.checker.budget import default_budget
 from weaklink.checker.run import said
 from weaklink.harness.clock import SECOND
 from weaklink.harness.commands.check import check, terms
-from weaklink.harness.commands.words import never_seen
+from weaklink.harness.commands.paragraph import never_seen
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.history import LONG, History, encode

@@ -11,7 +11,7 @@ from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.recipes.lock import messages
 from weaklink.harness.clock import duration
-from weaklink.harness.commands.words import reasons
+from weaklink.harness.commands.paragraph import reasons
 from weaklink.harness.contracts.checker import VALID, Result
 from weaklink.harness.outcome import Judged
 from weaklink.workloads.recipes.lock import herd

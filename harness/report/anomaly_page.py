@@ -19,9 +19,7 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.report.canvas import scale
 from weaklink.harness.report.colour import band_colour
 from weaklink.harness.report.graph import KINDS, OTHER, cycle_of
-from weaklink.harness.report.lanes import distance, end_of, is_within, with_room
-from weaklink.harness.report.page import TEMPLATES, Drawn, environment, style
-from weaklink.harness.report.words import (
+from weaklink.harness.report.labels import (
     clean,
     describe,
     exact,
@@ -29,6 +27,8 @@ from weaklink.harness.report.words import (
     show_value,
     who,
 )
+from weaklink.harness.report.lanes import distance, end_of, is_within, with_room
+from weaklink.harness.report.page import TEMPLATES, Drawn, environment, style
 from weaklink.harness.store import write_whole
 
 if TYPE_CHECKING:

@@ -21,6 +21,7 @@ from weaklink.harness.exit_code import (
 )
 from weaklink.harness.outcome import Judged, RunResult
 from weaklink.harness.plan.model import Plan, hosts_in_words
+from weaklink.harness.report.labels import clean, several, visible
 from weaklink.harness.report.notes import (
     INVARIANTS,
     cause_in,
@@ -29,7 +30,6 @@ from weaklink.harness.report.notes import (
     is_stopped,
     planted,
 )
-from weaklink.harness.report.words import clean, several, visible
 from weaklink.harness.store import BRIEF, first_picture
 
 LINEARIZABLE = {

@@ -19,8 +19,8 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import History
 from weaklink.harness.op import INFO
-from weaklink.harness.report import explorer
-from weaklink.harness.report.explorer import MOST_OPS, points, render
+from weaklink.harness.report import anomaly_page
+from weaklink.harness.report.anomaly_page import MOST_OPS, points, render
 from weaklink.harness.report.lanes import index_calls
 from weaklink.harness.report.page import TEMPLATES
 
@@ -51,8 +51,8 @@ class Reader(HTMLParser):
 
 
 def page(history: History, anomaly: Anomaly) -> str:
-    source = explorer.source(history, index_calls(history), intervals(history))
-    return render(explorer.Place("Not linearizable", Path("x.html")), anomaly, source)
+    source = anomaly_page.source(history, index_calls(history), intervals(history))
+    return render(anomaly_page.Place("Not linearizable", Path("x.html")), anomaly, source)
 
 
 def read(text: str) -> Reader:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.commands.words import reasons
+from weaklink.harness.commands.paragraph import reasons
 from weaklink.harness.contracts.checker import VALID
 from weaklink.harness.outcome import Judged
 

@@ -26,8 +26,8 @@ from weaklink.harness.causes import (
 )
 from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WORDS, EXIT_WRONG
 from weaklink.harness.nights import Kept
+from weaklink.harness.report.labels import clean, several
 from weaklink.harness.report.page import environment, style
-from weaklink.harness.report.words import clean, several
 from weaklink.harness.store import ask_inside, write_whole
 
 NIGHTS = 14  # that stand side by side
