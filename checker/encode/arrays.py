@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from weaklink.checker.compiled import Kernel, machine_code, pays
 
 Ints = Any  # whole numbers: a list, or a flat array
+ODD = 0x2545F4914F6CDD1D  # mixes a hash, so that no small number in a row cancels another
 
 
 class Speed:
@@ -82,7 +83,7 @@ def number_of(row: tuple[int, ...], count: int, known: Any, rows: Ints, spots: I
         return number
     width, mask, mixed = len(row), len(spots) - 1, 0
     for i in range(width):
-        mixed = (mixed << 13) ^ (mixed >> 51) ^ row[i]
+        mixed = mixed * ODD ^ row[i]
     spot, number = hash((mixed,)) & mask, -1
     while number < 0:  # with a `return` in it, Numba would count references in every call
         spot = (spot + 1) & mask
