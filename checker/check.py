@@ -105,7 +105,7 @@ def _recorded(ops: list[Op]) -> History:
 def _model(model: Any) -> Model:
     if isinstance(model, str):
         return named(model)
-    if all(callable(getattr(model, method, None)) for method in ("initial", "step")):
+    if not _missing(model):
         return _as_model(model() if isinstance(model, type) else model)
     raise UserError(
         f"a model has `initial()` and `step(state, f, value, result)`, which {model!r} has not"
@@ -167,10 +167,19 @@ def _own(text: str) -> Model:
         model = make() if callable(make) else make
     except TypeError as error:
         raise UserError(f"model {text!r} is made without arguments: {error}") from error
-    missing = [method for method in ("initial", "step") if not hasattr(model, method)]
-    if missing:
+    if missing := _missing(model):
         raise UserError(f"model {text!r} is no model: it has no {' and no '.join(missing)}")
     return _as_model(model)
+
+
+def _missing(thing: object) -> list[str]:
+    """Which of the two methods of every model a class or an object lacks. `Model` has neither."""
+    methods = {name: getattr(thing, name, None) for name in ("initial", "step")}
+    return [
+        name
+        for name, method in methods.items()
+        if not callable(method) or getattr(method, "__func__", method) is vars(Model)[name]
+    ]
 
 
 def _as_model(thing: object) -> Model:

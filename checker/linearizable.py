@@ -271,9 +271,9 @@ def division(history: History, model: Model, split: str | None) -> tuple[Any, st
     """
     if not model.keyed:
         return model, split
-    single = model.single
-    if single is None:
+    if model.single is None:
         return model, None
+    single = as_model(model.single)
     touches_one = all(
         op.key is not UNSET and single.aliases.get(op.f, op.f) in (single.fs or ())
         for op in history.ops

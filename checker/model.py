@@ -139,9 +139,11 @@ class Plain(Model):
 
     def __init__(self, thing: Any, but: Iterable[str] = ()) -> None:
         _refuse_slips(type(thing))
-        for name in set(MEMBERS).intersection(dir(thing)).difference(but):
-            setattr(self, name, getattr(thing, name))
-        self.single = self.single and as_model(self.single)
+        for name in set(MEMBERS).difference(but):
+            member = getattr(thing, name, None)
+            # Another model's default is left out: its `of` would return that other model.
+            if member is not None and getattr(member, "__func__", member) is not vars(Model)[name]:
+                setattr(self, name, member)
 
 
 def as_model(thing: Any) -> Model:

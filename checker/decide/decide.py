@@ -17,7 +17,7 @@ from weaklink.checker.encode.tasks import Task, Tasks, columns
 from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import registry, unique_values
 from weaklink.checker.exact.prefixes import UNDECIDED
-from weaklink.checker.model import Model
+from weaklink.checker.model import Model, as_model
 from weaklink.checker.models.queue import Stack
 from weaklink.checker.search.all_stacks import all_stacks
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
@@ -54,7 +54,7 @@ def decide(
     progress = progress or Progress()
     tasks = columns(tasks)
     if model.defines(Model.of):
-        model = model.of(tasks.fs())
+        model = as_model(model.of(tasks.fs()))
     fit = registry.find(model, tasks)
     if fit is not None:
         end = yield from fit.judge.first_violation(model, tasks)

@@ -26,7 +26,7 @@ from weaklink.checker.explain.idle import without_idle
 from weaklink.checker.explain.trials import Trials
 from weaklink.checker.explain.words.phrases import say
 from weaklink.checker.fewest import fewest
-from weaklink.checker.model import OBSERVER, UNKNOWN, Model, is_bundled
+from weaklink.checker.model import OBSERVER, UNKNOWN, Model, as_model, is_bundled
 from weaklink.checker.models.lock import FencedLock, LeasedLock
 from weaklink.checker.models.register import VersionedRegister
 from weaklink.harness.contracts.checker import Anomaly, Budget
@@ -74,7 +74,8 @@ class Answers:
         sure = {self._tasks[at].f for at in kept if at in self._tasks}
         fs = self._fs | {head[0] for at, head in self._failed.items() if at not in kept}
         models = (self._model.of(some) for some in (fs, *({*sure, f} for f in sorted(fs))))
-        return all(self._has_no_order(one, kept) for one in {type(m): m for m in models}.values())
+        distinct = {type(model): model for model in models}.values()
+        return all(self._has_no_order(as_model(model), kept) for model in distinct)
 
     def _has_no_order(self, model: Model, kept: set[int]) -> bool:
         try:
@@ -97,7 +98,8 @@ class Answers:
         for at, head in self._failed.items():
             if at not in kept:
                 free.append(Task(*head, self._call(at), FOREVER, at))
-        free = [task for task in free if model is self._model or task.f in (model.fs or ())]
+        if model is not self._model and model.fs is not None:
+            free = [task for task in free if task.f in model.fs]
         yield from (t for t in free if model.kind(t.f, t.value, UNKNOWN) != OBSERVER)
         yield from (known_at(self._tasks[at], self._last.ret) for at in kept & self._tasks.keys())
 
@@ -170,7 +172,7 @@ def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: M
 def _no_echo(history: History, model: Model, needed: Collection[int]) -> set[int]:
     """Where all these increments were answered with their own amounts: one (by `at`) that was not.
     It shows that answers are the new number, and do not just repeat the amount."""
-    amounts = model.amounts - model.repeats
+    amounts = set(model.amounts).difference(model.repeats)
     ops, partner = history.ops, history.partner
 
     def answered(ats: Iterable[int]) -> Iterator[tuple[int, bool]]:

@@ -27,7 +27,7 @@ from weaklink.checker.explain.words import (
     versions,
 )
 from weaklink.checker.explain.words.phrases import Case
-from weaklink.checker.model import UNKNOWN, Model, same, unseen
+from weaklink.checker.model import UNKNOWN, Model, as_model, same, unseen
 from weaklink.harness.contracts.checker import Anomaly, Budget, Edge, Fold
 from weaklink.harness.fault_interval import FaultInterval, fault_words
 from weaklink.harness.history import History
@@ -56,7 +56,7 @@ def explain(
     budget: Budget,
 ) -> Anomaly:
     """The anomaly of an invalid key."""
-    given, model = model, model.of([task.f for task in tasks])
+    given, model = model, as_model(model.of([task.f for task in tasks]))
     tasks, end = columns(tasks), verdict.end
     story, core = _tell_exact(history, model, tasks, end)
     if story is None:

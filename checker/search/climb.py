@@ -21,7 +21,7 @@ from typing import Any
 
 import numpy as np
 
-from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model
+from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, as_model
 from weaklink.checker.search import dive
 from weaklink.checker.search.common import VALID_DECISION, Decision, Meter, Progress, Search
 from weaklink.checker.search.steps import MAY, MUST, Key, Steps, laid_out
@@ -191,7 +191,7 @@ class _Climb:
 def _relaxed(model: Model, steps: Steps) -> Easier | None:
     """The key by a model that allows more (Model.relaxed), if there is one."""
     relaxed = model.relaxed(steps.tasks.classes)
-    easier = relaxed and laid_out(relaxed[0], steps.tasks.with_classes(relaxed[1]))
+    easier = relaxed and laid_out(as_model(relaxed[0]), steps.tasks.with_classes(relaxed[1]))
     if not easier:
         return None
     return (Walk(easier.key), np.searchsorted(steps.end_ranks(), easier.end_ranks()))

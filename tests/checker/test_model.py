@@ -18,6 +18,7 @@ from weaklink.harness.commands.check import workloads
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
 from weaklink.harness.error import UserError
 from weaklink.harness.history import dump_jsonl
+from weaklink.harness.op import fail, invoke, ok as answer
 
 DOCS = Path(__file__).parents[2] / "docs"
 
@@ -208,3 +209,52 @@ def test_a_misspelt_member_is_an_error_and_a_helper_is_none() -> None:
     with pytest.raises(UserError, match="Plain has `refusal`: did you mean `refusals`"):
         check([], plain)
     type("Fine", (Model,), {"refund": 1, "find": 1, "_kinds": 1, "lands": 1, "land": 1})
+
+
+@pytest.mark.parametrize("thing", [None, 3, type("Half", (Model,), {"initial": lambda _: 0})])
+def test_what_is_no_model_is_said_to_be_none(thing: object) -> None:
+    with pytest.raises(UserError, match="a model has `initial"):
+        check([], thing)
+
+
+def test_the_base_class_has_no_step_to_inherit() -> None:
+    with pytest.raises(UserError, match="it has no initial and no step"):
+        check([], "weaklink:Model")
+
+
+def test_a_plain_model_may_take_its_members_from_another() -> None:
+    class Borrowing:
+        def __getattr__(self, name: str) -> Any:
+            return getattr(MODELS["cas-register"](1), name)
+
+    cas = invoke("cas", [1, 2], process=0)
+    assert check([cas, fail(cas, "precondition-failed")], Borrowing()).verdict == INVALID
+
+
+class Five:
+    """A plain model that always holds 5."""
+
+    fs = frozenset({"read"})
+
+    def initial(self) -> int:
+        return 5
+
+    def step(self, state: int, f: str, value: Any, result: Any) -> int | None:
+        return state if result in (UNKNOWN_RESULT, state) else None
+
+
+@pytest.mark.parametrize("bases", [(Five,), (Five, Model)])
+@pytest.mark.parametrize(
+    "members",
+    [{"of": lambda *_: Five()}, {"keyed": True, "single": Five()}, {"amounts": ["add"]}],
+)
+def test_members_may_be_plain(bases: tuple[type, ...], members: dict[str, Any]) -> None:
+    read = invoke("read", process=0, key="k")
+    for seen, verdict in ((5, VALID), (6, INVALID)):
+        history = [read, answer(read, seen)]
+        assert check(history, type("Own", bases, members)).verdict == verdict
+
+
+def test_a_member_of_a_plain_model_that_is_none_is_not_there() -> None:
+    model = type("Own", (Five,), dict.fromkeys(("of", "kind", "lands", "unfit", "show")))
+    assert check(merged(ok(0, 5, 0, "read", 6)), model).verdict == INVALID
