@@ -64,8 +64,7 @@ def load_kernels() -> None:
     """Have the kernels of registers loaded, or compiled where they never were. That is no part of
     any row, and the processes of the rows have them from here. They use machine code throughout."""
     compiled.MODE = "always"
-    for values in (5, None):
-        shape = Shape(ops=6_000, clients=3, cas=True, values=values)
+    for shape in NEEDS:
         check(generate(shape).history(), MODELS["cas-register"]())
 
 

@@ -22,8 +22,8 @@ def first_of(violated: Callable[[int], int | First | None], ends: Sequence[int])
 
     Cutting a history short never makes it invalid, so the prefixes are searched by halving. Where
     `violated` names an earlier rank, that is about where the first one is: the search goes back
-    from there, by steps that double. Once it has gone too far, they begin again at one. Yields after
-    every look.
+    from there, by steps that double. Once it has gone too far, they begin again at one. Yields
+    after every look.
     """
     low, middle, high = 0, 0, len(ends) - 1
     asked, step = ALL, 0  # no step: halve
