@@ -33,8 +33,8 @@ UNKNOWN = _Unknown()
 class Model:
     """An object as a state machine. Define `initial` and `step`. The rest has defaults.
 
-    States are hashable. Lists in values and results arrive as tuples. A member whose name is one
-    slip of the finger from one of these raises TypeError, since it would never be used.
+    States are hashable. Lists in values and results arrive as tuples. A misspelt member, such as
+    `kinds`, raises TypeError, since it would never be used.
     """
 
     name = ""
@@ -48,7 +48,7 @@ class Model:
 
     # Operations of a known shape. The verdict is unknown where one has another shape.
     texts: Set[str] = frozenset()  # called with a string, or two
-    echoes: Set[str] = frozenset()  # answered with their own value or nothing; reads the reverse
+    echoes: Set[str] = frozenset()  # value and answer are the same, unless one of them is None
     amounts: Set[str] = frozenset()  # add a number
     repeats: Set[str] = frozenset()  # their answers only repeat their value, and are ignored
 
