@@ -32,6 +32,7 @@ from weaklink.checker.models.register import VersionedRegister
 from weaklink.harness.contracts.checker import Anomaly, Budget
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
+from weaklink.harness.readers.notes import parts
 
 MOST_WORK = 40_000  # tasks and configurations that all trials may look at
 FEW_KINDS = 100  # of operations; among more it takes too long to find those that nobody can see
@@ -171,17 +172,19 @@ def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: M
 
 def _no_echo(history: History, model: Model, needed: Collection[int]) -> set[int]:
     """Where all these increments were answered with their own amounts: one (by `at`) that was not.
-    It shows that answers are the new number, and do not just repeat the amount."""
+    It shows that answers are the new number, and do not just repeat the amount. It may be a part of
+    a transaction. None is named where all these are in transactions."""
     amounts = set(model.amounts).difference(model.repeats)
-    ops, partner = history.ops, history.partner
 
     def answered(ats: Iterable[int]) -> Iterator[tuple[int, bool]]:
-        for at in (at for at in ats if partner[at] >= 0):
-            done = ops[partner[at]]
-            if done.f in amounts and done.type == OK and done.value is not None:
-                yield at, done.value == ops[at].value
+        for at, outcome, f, amount, answer in parts(history, ats if amounts else ()):
+            if f in amounts and outcome == OK and answer is not None:
+                yield at, answer == amount
 
-    if {is_echo for _, is_echo in answered(needed)} != {True}:
+    named = list(answered(needed))
+    if not all(is_echo for _, is_echo in named) or all(
+        history.ops[at].f == "txn" for at, _ in named
+    ):
         return set()
     return set(islice((at for at, is_echo in answered(history.invoked) if not is_echo), 1))
 

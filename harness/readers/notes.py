@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from msgspec import UNSET
@@ -64,7 +64,7 @@ def repeats_amounts(history: History, amounts: Collection[str]) -> bool | None:
     ended = 0  # the line of the last answer that repeats its amount
     answers: list[Any] = [0]
     unsure: list[Any] = []
-    for i, type_, f, value, answer in _parts(history):
+    for i, type_, f, value, answer in parts(history, history.invoked):
         if f not in amounts:
             seen += [(i, answer)] if type_ == OK else []
         elif type_ == INFO or answer is None:  # which says nothing either way
@@ -86,11 +86,11 @@ def repeats_amounts(history: History, amounts: Collection[str]) -> bool | None:
     return True if any(not least <= number <= most for number in numbers) else None
 
 
-def _parts(history: History) -> Iterator[tuple[int, str, str, Any, Any]]:
-    """What each operation did to one key: the line of its call, its outcome, f, value and answer.
-    A transaction, or a map of keys, has several such parts."""
+def parts(history: History, calls: Iterable[int]) -> Iterator[tuple[int, str, str, Any, Any]]:
+    """What the operations called on these lines did to one key each: that line, the outcome, f,
+    value and answer. A transaction, or a map of keys, has several such parts."""
     ops, partner = history.ops, history.partner
-    for i in history.invoked:
+    for i in calls:
         op = ops[i]
         done = ops[partner[i]] if partner[i] >= 0 else None
         type_, answer = (INFO, None) if done is None else (done.type, done.value)

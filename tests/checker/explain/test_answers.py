@@ -88,11 +88,23 @@ def is_impossible(model: Any, history: History) -> bool:
     that the answers mean."""
     ops = list(history.ops)
     adds = [i for i, op in enumerate(ops) if op.type == OK and op.f in model.amounts]
-    if all(ops[i].value in (None, ops[history.partner[i]].value) for i in adds):
+    answers = [(ops[history.partner[i]].value, ops[i].value) for i in adds] + [
+        (asked[2], done[2])
+        for i, op in enumerate(ops)
+        if op.type == OK and op.f == "txn" and op.value
+        for asked, done in zip(ops[history.partner[i]].value, op.value, strict=True)
+        if asked[0] in model.amounts
+    ]
+    if all(answer in (None, amount) for amount, answer in answers):
         ops = [replace(op, value=None) if i in adds else op for i, op in enumerate(ops)]
     keys = {op.key for op in ops} if division(history, model, "key")[1] else ()
     parts = [[op for op in ops if op.key == key] for key in keys] or [ops]
     return not all(oracle.is_linearizable(model, History(part)) for part in parts)
+
+
+def test_a_transaction_that_shows_what_increments_are_answered_with_is_named() -> None:
+    one = invalid("multi-kv", 988789946)
+    assert len(one.anomaly.core) == 3 and FREE not in "".join(one.text), one
 
 
 def rows(one: Told) -> dict[int, str]:
