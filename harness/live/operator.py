@@ -76,7 +76,7 @@ class Operator:
         if isinstance(action, Save):
             await call(files.remove, folder)
             await call(files.make, folder)
-            await self._run(member, part.backup, file)
+            await self._run(member, part, part.backup, file)
             self._backup = await call(files.read, file)
             if not self._backup:
                 raise WorldError(f"{member.name}: there is nothing in its backup")
@@ -84,7 +84,7 @@ class Operator:
         await call(files.write, file, self._backup)
         await call(files.move, member.data, before)
         try:
-            await self._run(member, part.restore, file)
+            await self._run(member, part, part.restore, file)
         except WorldError:
             await call(files.move, before, member.data)
             raise
@@ -96,11 +96,7 @@ class Operator:
         self, run: Run, host: Host, words: Mapping[str, str], over: Callable[[], None]
     ) -> None:
         """Have a command with these words run on a host; `over` is called when it has ended."""
-
-        def written(word: str) -> str:
-            return re.sub(r"\{(\w+)\}", lambda match: words.get(match[1], match[0]), word)
-
-        command = [written(word) for word in run.command]
+        command = [re.sub(r"\{(\w+)\}", lambda it: words.get(it[1], it[0]), w) for w in run.command]
         task = asyncio.create_task(host.run(command, limit=run.limit / SECOND))
         task.add_done_callback(lambda _: over())
         self._running[run.tag] = command, task
@@ -113,9 +109,8 @@ class Operator:
             raise WorldError(f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}")
         return {"exit": 0}
 
-    async def _run(self, member: Member, make: Command, file: str) -> None:
+    async def _run(self, member: Member, part: Database, make: Command, file: str) -> None:
         """Run a command on a node's host. Raises WorldError where it fails."""
-        part = self._database.part(member.name)
         me, places, folder = self._laid(member)
         own = {name: places[name] for name in everyone(part)}
         command = make(me, own, folder, file)

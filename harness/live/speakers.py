@@ -28,6 +28,7 @@ from weaklink.harness.error import WorldError, shortened
 from weaklink.harness.live import files
 from weaklink.harness.live.cluster import READY_LIMIT, Cluster, Member
 from weaklink.harness.live.hosts.host import Running
+from weaklink.harness.live.hosts.probe import modules
 from weaklink.harness.live.network.fabric import Fabric
 from weaklink.harness.live.options import Options
 from weaklink.harness.message_log import MessageLog
@@ -91,8 +92,7 @@ class Speakers(Cluster):
     async def _launch(self, member: Member) -> Running:
         """Start a program, whose standard input and output end here."""
         await member.host.call(files.make, member.data)
-        # One in Python is to find its own modules, not ours.
-        environment = {DATA: member.data, "PYTHONPATH": os.environ.get("PYTHONPATH", "")}
+        environment = {DATA: member.data, **modules(self._command)}
         their_in, our_out = os.pipe()
         our_in, their_out = os.pipe()
         mouth, ears = os.fdopen(our_in, "rb", 0), os.fdopen(our_out, "wb", 0)

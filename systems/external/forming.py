@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from weaklink.harness.contracts.database import error_text
 from weaklink.harness.error import WorldError, shortened
-from weaklink.harness.live.hosts.probe import modules, path
+from weaklink.harness.live.hosts.probe import for_command
 
 LIMIT = 0.5  # seconds to wait at a time
 
@@ -50,7 +50,7 @@ async def run(command: list[str], folder: str = "", environment: Mapping[str, st
         stdout=PIPE,
         stderr=STDOUT,
         cwd=_if_here(folder),
-        env={**os.environ, "PATH": path(), **modules(command), **environment},
+        env={**for_command(command), **environment},
     )
     try:
         said, _ = await process.communicate()

@@ -71,6 +71,7 @@ async def _visit(results: Path) -> SshHost:
     await host.prepare(())
     try:
         assert abs(host.offset) < 60 * SECOND  # one machine has one clock
+        assert (await host.run(["sh", "-c", 'echo "<$PYTHONPATH>"'])).text == "<>"  # none of ours
         folder = host.folder("n1")
         task = Task(
             name="n1", folder=folder, log=f"{folder}/n.log", argv=("head", f"-c{LONG}", "/dev/zero")

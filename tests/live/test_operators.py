@@ -86,6 +86,15 @@ def test_command_that_fails_while_clients_go_on_is_told(tmp_path: Path) -> None:
     assert came.results["linearizable"].verdict == "valid"
 
 
+def test_commands_of_operators_have_the_users_pythonpath(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHONPATH", "theirs")
+    command = ["sh", "-c", 'echo "<$PYTHONPATH>"; exit 3']
+    came = run(tmp_path, {"fault": "run", "command": command, "at": "100ms"})
+    assert "<theirs>" in str(came.results["nodes"].cause)
+
+
 @pytest.mark.real
 @pytest.mark.needs("system: etcd")
 def test_all_members_of_etcd_are_replaced_while_clients_go_on(tmp_path: Path) -> None:

@@ -182,6 +182,7 @@ async def _main(name: str, folder: Path, output: int) -> None:
 
 def main() -> None:
     """Serve until the controller is gone."""
+    os.environ.pop("PYTHONPATH", None)  # it names our modules, which are not for a plan's commands
     folder = Path(sys.argv[2])
     folder.mkdir(mode=0o700)
     output, complaints = os.dup(1), os.dup(2)

@@ -34,7 +34,7 @@ from weaklink.harness.live.hosts.host import (
     Pipe,
     Task,
 )
-from weaklink.harness.live.hosts.probe import path
+from weaklink.harness.live.hosts.probe import for_command, path
 from weaklink.harness.live.network.connections import LOOPBACK
 
 T = TypeVar("T")
@@ -122,7 +122,7 @@ class LocalHost(Here):
 
     def _run(self, command: Sequence[str], input: bytes, limit: float) -> CommandResult:
         """Run a command, which ends with the controller."""
-        environment = self._reaper.environment
+        environment = self._reaper.environment | for_command(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
             raise WorldError(f"{self.name}: there is no program {command[0]!r} here")
         with unshare.within(self.network), unshare.shared_rights():

@@ -22,7 +22,7 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live.hosts import unshare
 from weaklink.harness.live.hosts.host import Host
 from weaklink.harness.live.hosts.local import LocalHost, Reaper
-from weaklink.harness.live.hosts.probe import path, which
+from weaklink.harness.live.hosts.probe import for_command, which
 from weaklink.harness.live.network import localhost
 
 OWN = 254  # the controller's number in the network
@@ -53,10 +53,9 @@ def why_not_as_local() -> str:
     def tried() -> subprocess.CompletedProcess[str]:
         unshare.leave()
         command = ["sh", "-c", f"ip link set lo up; {shlex.join(localhost.lay('127.0.0.1'))}"]
-        environment = {**os.environ, "PATH": path()}
         with unshare.shared_rights():
             return subprocess.run(
-                command, input=table, capture_output=True, text=True, env=environment
+                command, input=table, capture_output=True, text=True, env=for_command(command)
             )
 
     try:

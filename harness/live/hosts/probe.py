@@ -92,6 +92,11 @@ def path() -> str:
     return os.pathsep.join([os.environ.get("PATH", os.defpath), *BESIDE_PATH, own, *packaged])
 
 
+def for_command(command: Sequence[str]) -> dict[str, str]:
+    """The environment of a command that runs beside the nodes."""
+    return {**os.environ, "PATH": path(), **modules(command)}
+
+
 def modules(command: Sequence[str]) -> dict[str, str]:
     """The variables by which a program of the user's finds modules, though it runs in a folder of
     its own: those that are here, if the command names one (`uvicorn app:app`), and the project of
@@ -179,7 +184,7 @@ def _tried(command: Sequence[str], given: str = "") -> tuple[int, str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         timeout=LIMIT,
-        env={**os.environ, "PATH": path()},
+        env={**os.environ, "PATH": path(), "PYTHONPATH": os.pathsep.join(sys.path)},
     )
     output = done.stdout.decode(errors="replace").strip()
     return done.returncode, output.splitlines()[0].strip() if output else ""

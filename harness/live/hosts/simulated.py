@@ -7,7 +7,6 @@ are real."""
 from __future__ import annotations
 
 import asyncio
-import os
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -23,7 +22,7 @@ from weaklink.harness.inject import Roles
 from weaklink.harness.live import files
 from weaklink.harness.live.control import Channel
 from weaklink.harness.live.hosts.host import GONE, CommandResult, Here, Host, Pipe, Task
-from weaklink.harness.live.hosts.probe import path
+from weaklink.harness.live.hosts.probe import for_command
 from weaklink.harness.live.network.fabric import Fabric
 
 DOOMED = 0.5  # seconds that a node has left to send or to change its files, and to be killed then
@@ -67,7 +66,7 @@ class SimulatedHost(Here):
         else has no network. Raises WorldError."""
         try:
             child = await asyncio.create_subprocess_exec(
-                *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**os.environ, "PATH": path()}
+                *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=for_command(command)
             )
         except OSError as error:
             raise WorldError(f"{self.name}: {command[0]}: {error.strerror}") from None

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from weaklink.harness.contracts.database import Client, Place
 from weaklink.harness.error import WorldError, shortened
-from weaklink.harness.live.hosts.probe import modules, path
+from weaklink.harness.live.hosts.probe import for_command
 from weaklink.harness.op import Op, ok
 from weaklink.systems.external.clients.answer import Refused, Unsure
 from weaklink.systems.external.clients.template import READS, words_at, words_of
@@ -172,7 +172,7 @@ async def _begun(command: list[str]) -> _Program:
             stdin=theirs,
             stdout=pipe,
             limit=LONGEST,
-            env={**os.environ, "PATH": path(), **modules(command)},
+            env=for_command(command),
         )
         async with asyncio.timeout(BEGIN_LIMIT):
             while _unread(theirs):
