@@ -248,7 +248,7 @@ def tag(value: Any) -> Hashable:
         if _PLAIN.issuperset(map(type, value)):
             return value  # type: ignore[no-any-return]
         return (kind, *map(tag, value))
-    if kind is FrozenMap:
+    if isinstance(value, tuple):
         return (kind, *map(tag, value))
     if kind is frozenset:
         if _PLAIN.issuperset(map(type, value)):

@@ -19,7 +19,7 @@ from weaklink.checker.model import (
     same,
     tag,
 )
-from weaklink.checker.models.number import Counter, is_told, plus
+from weaklink.checker.models.number import Counter, is_same_number
 from weaklink.checker.models.queue import AppendList
 from weaklink.checker.models.register import CasRegister, is_pair, refused_cas
 
@@ -83,6 +83,10 @@ class KvAppend(Model):
         return "" if result is None else result
 
 
+class _Sum(tuple[Any, ...]):
+    """The state of a key after an increment. Nobody knows whether the store has 1 or 1.0 then."""
+
+
 class Kv(CasRegister):
     """One key of a store.
 
@@ -91,7 +95,8 @@ class Kv(CasRegister):
     - `cas` of [old, new]: the value was old, and is new;
     - `delete`: there is none;
     - `append` of an element to a list: none counts as an empty one;
-    - `increment` by an amount, answered the new number, or null: none counts as 0.
+    - `increment` by an amount, answered the new number, or null: none counts as 0. As in a
+      counter, the sum 1 is the same as 1.0.
 
     A key is judged as the plainest thing that has its operations: a register, a list or a counter,
     which is fast (see `of`). A refused compare-and-set is as a register's.
@@ -125,10 +130,14 @@ class Kv(CasRegister):
             is_list = now is None or type(now) is tuple
             return ((*(now or ()), value),) if is_list else None
         if f == "increment":
-            after = plus(0 if now is None else now, value)
-            return (after,) if is_told(after, result) else None
+            after = self._counter.step(0 if now is None else now, f, value, result)
+            return None if after is None else _Sum((after,))
         if f == "delete":
             return (None,)
+        seen = value[0] if f == "cas" else result
+        if type(state) is _Sum and is_same_number(seen, now):
+            after = super().step((seen,), f, value, result)
+            return state if after and self.kind(f, value, result) == OBSERVER else after
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
@@ -140,7 +149,7 @@ class Kv(CasRegister):
     def lands(self, f: str, value: Any, result: Any) -> Any:
         """A compare-and-set leads to its new value, an increment to its answer."""
         if f == "increment":
-            return None if result is UNKNOWN or result is None else (result,)
+            return None if result is UNKNOWN or result is None else _Sum((result,))
         return super().lands(f, value, result)
 
 

@@ -6,7 +6,7 @@ from math import inf, isfinite, isinf
 from typing import Any
 
 from weaklink.checker import wording
-from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Model, same, tag
+from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Model, tag
 
 
 class Counter(Model):
@@ -43,9 +43,9 @@ class Counter(Model):
             after = plus(state, value)
             if result is UNKNOWN or result is None:
                 return after
-            return result if _is_number(result) and result == after else None
+            return result if is_same_number(result, after) else None
         seen = 0 if result is None else result
-        return state if result is UNKNOWN or (_is_number(seen) and seen == state) else None
+        return state if result is UNKNOWN or is_same_number(seen, state) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Reads observe; an increment needs the state, also by 0.0, which may round it."""
@@ -92,9 +92,9 @@ class UniqueIds(Model):
         return f"given out: {wording.items(state)}" if state else "all free"
 
 
-def is_told(after: Any, answer: Any) -> bool:
-    """Whether this answer may be given by an increment to a number."""
-    return after is not None and (answer is UNKNOWN or answer is None or same(after, answer))
+def is_same_number(a: Any, b: Any) -> bool:
+    """Whether both are numbers, and equal: 1 is 1.0, but not true."""
+    return _is_number(a) and _is_number(b) and bool(a == b)
 
 
 def plus(number: Any, amount: Any) -> Any:
