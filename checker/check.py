@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from inspect import signature
 from pathlib import Path
@@ -17,7 +16,7 @@ from weaklink.checker.budget import (
     default_budget,
     size,
 )
-from weaklink.checker.first_value import TAKE_ONE, holding
+from weaklink.checker.first_value import TAKE_ONE, holding, typed
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.model import Model, as_model
 from weaklink.checker.models import MODELS
@@ -62,10 +61,9 @@ def check(
         memory = size(memory_limit)
     except ValueError as error:
         raise UserError(f"memory_limit: {error}") from None
-    judged = _model(model)
     history = _history(history)
     checker = Linearizable(
-        judged,
+        named(model, values=history.values) if isinstance(model, str) else _model(model),
         split=split,
         memory_limit=memory,
         cas_mismatch=cas_mismatch,
@@ -103,8 +101,6 @@ def _recorded(ops: list[Op]) -> History:
 
 
 def _model(model: Any) -> Model:
-    if isinstance(model, str):
-        return named(model)
     if not _missing(model):
         return _as_model(model() if isinstance(model, type) else model)
     raise UserError(
@@ -115,13 +111,13 @@ def _model(model: Any) -> Model:
 # Models by name: a bundled one, with an argument if it takes one, or one of your own.
 
 
-def named(text: str, also: frozenset[str] = frozenset()) -> Model:
+def named(text: str, also: frozenset[str] = frozenset(), values: str = "json") -> Model:
     """The model that a text names.
 
     A name of MODELS, perhaps with an argument, as JSON or as plain text: "cas-register:0" is 0 at
     first, "stack:[1, 2]" holds these, "semaphore:3" has 3 permits. Or "module:Class" (or a function
     without parameters), for a model of one's own. `also` are other names that the caller knows.
-    Raises UserError that says what is wrong.
+    A first value is read as a history's `values` were. Raises UserError that says what is wrong.
 
     >>> type(named("register")).__name__, named("semaphore:3").initial()
     ('Register', 0)
@@ -130,7 +126,7 @@ def named(text: str, also: frozenset[str] = frozenset()) -> Model:
     """
     name, has_more, more = text.partition(":")
     if name in MODELS:
-        return as_model(_bundled(name, more) if has_more else MODELS[name]())
+        return as_model(_bundled(name, more, values) if has_more else MODELS[name]())
     if not has_more:
         known = {*MODELS, *also}
         hint = nearest(text, known)
@@ -138,16 +134,8 @@ def named(text: str, also: frozenset[str] = frozenset()) -> Model:
     return _own(text)
 
 
-def json_or_text(text: str) -> Any:
-    """What follows the colon in a model's name: JSON where it is that, else the text itself."""
-    try:
-        return json.loads(text)
-    except ValueError:
-        return text
-
-
-def _bundled(name: str, more: str) -> Any:
-    argument = json_or_text(more)
+def _bundled(name: str, more: str, values: str) -> Any:
+    argument = typed(more, values if name in TAKE_ONE and name != "kv-append" else "json")
     if name == "kv-append" and not isinstance(argument, str):  # such as digits
         argument = more
     if name not in TAKE_ONE and not signature(MODELS[name]).parameters:

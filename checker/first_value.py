@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Hashable, Sequence
 from typing import Any
 
@@ -51,6 +52,25 @@ class Filled(Plain):
     def initial(self) -> Hashable:
         """The state with the first value in it."""
         return self._first
+
+
+def typed(text: str, values: str = "json") -> Any:
+    """A value that a user has typed, read as a history's `values` were: else it would differ from
+    the same one there. What is no JSON is the text itself.
+
+    >>> typed("1.0"), typed("1.0", "cells"), typed("1.0", "text"), typed("a")
+    (1.0, 1, '1.0', 'a')
+    """
+    if values == "cells":
+        from weaklink.harness.readers.table import value_of
+
+        return value_of(text)
+    number = str if values == "text" else None
+    try:
+        value = json.loads(text, parse_int=number, parse_float=number)
+    except ValueError:
+        return text
+    return text if number and isinstance(value, bool) else value
 
 
 def holding(name: str, value: Any) -> Any:

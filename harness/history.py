@@ -103,6 +103,7 @@ class History:
     columns: HistoryColumns | None = None
     coded: CodedLines | None = None
     taken: tuple[str, ...] = ()
+    values = "json"  # how its file has them: a table has "cells", or with --columns "text"
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
 
     def __init__(

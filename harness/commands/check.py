@@ -70,7 +70,7 @@ class Terms(Struct, frozen=True):
     jobs: int = 1
     unique: bool = False
     cas_mismatch: bool = False
-    options: dict[str, Any] = {}
+    options: dict[str, str] = {}
     columns: Names | None = None
 
 
@@ -140,7 +140,6 @@ def terms(
 
 def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, Any]]:
     """The model with its first value; transactions take that as an option. Raises UserError."""
-    from weaklink.checker.check import json_or_text
     from weaklink.checker.first_value import TAKE_ONE
 
     name = model.removeprefix(JEPSEN).partition(":")[0]
@@ -150,7 +149,7 @@ def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, 
     if initial is None:
         return model, options
     if name == "rw-register":
-        return model, options | {"initial": json_or_text(initial)}
+        return model, options | {"initial": initial}
     if model not in TAKE_ONE:
         raise UserError(f"--initial: only with --model {', '.join(TAKE_ONE)} or rw-register")
     return f"{model}:{initial}", options
@@ -165,7 +164,7 @@ def _memory_limit(text: str) -> int:
         raise UserError(f"--memory-limit: {error}") from error
 
 
-def _find_model(model: str, options: Mapping[str, Any] | None = None) -> Any:
+def _find_model(model: str, options: Mapping[str, str], values: str = "json") -> Any:
     """The model of this name; the name itself where it has a checker of its own. Raises UserError
     for an unknown name."""
     from weaklink.checker.check import named
@@ -174,7 +173,7 @@ def _find_model(model: str, options: Mapping[str, Any] | None = None) -> Any:
         return model
     try:
         others = frozenset((ZOOKEEPER, STALENESS, *workloads()))
-        return _workload(model, options) or named(model, others)
+        return _workload(model, options, values) or named(model, others, values)
     except UserError as error:
         raise UserError(f"--model: {error}") from error
 
@@ -187,19 +186,20 @@ def workloads() -> list[str]:
     return [JEPSEN + name if name in MODELS else name for name in WORKLOADS]
 
 
-def _workload(model: str, more: Mapping[str, Any] | None = None) -> Checker | None:
+def _workload(model: str, more: Mapping[str, str] = {}, values: str = "json") -> Checker | None:
     """The checker of a workload; None where a text names none. After a colon may be its options,
     as JSON, by name or only the first, or as plain text: `bank:100`, `bank:{"negative": true}`.
     Raises UserError for options that it does not take."""
-    from weaklink.checker.check import json_or_text
+    from weaklink.checker.first_value import typed
     from weaklink.checker.workloads import WORKLOADS
 
     text = model.removeprefix(JEPSEN)
     name, _, options = text.partition(":")
     if name not in WORKLOADS or (text == model and name not in workloads()):
         return None
-    make = partial(own(WORKLOADS[name]), **more or {})
-    value = json_or_text(options) if options else {}
+    given = {key: typed(it, values) if key == "initial" else it for key, it in more.items()}
+    make = partial(own(WORKLOADS[name]), **given)
+    value = typed(options) if options else {}
     try:
         return make(**value) if isinstance(value, dict) else make(value)  # type: ignore[no-any-return]
     except (TypeError, ValueError) as error:
@@ -395,7 +395,7 @@ def _ask_for_fields(history: History, path: Path) -> None:
     ask_for_fields(history, path / "history.jsonl" if path.is_dir() else path)
 
 
-def _checker(how: Terms, watch: Watch) -> Checker:
+def _checker(how: Terms, values: str, watch: Watch) -> Checker:
     if how.model == STALENESS:
         from weaklink.checker.staleness import BoundedStaleness
 
@@ -406,12 +406,12 @@ def _checker(how: Terms, watch: Watch) -> Checker:
         from weaklink.checker.zookeeper import ZooKeeperGuarantee
 
         return ZooKeeperGuarantee()
-    if workload := _workload(how.model, how.options):
+    if workload := _workload(how.model, how.options, values):
         return workload
     from weaklink.checker.linearizable import Linearizable
 
     return Linearizable(
-        _find_model(how.model),
+        _find_model(how.model, how.options, values),
         split=None if how.split == "none" else "key",
         memory_limit=how.memory_limit,
         unique=how.unique,
@@ -430,7 +430,7 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
     with counted(file, "keys decided") as shown:
         try:
             budget = default_budget(how.time_limit, how.memory_limit)
-            checker = _checker(how, shown.update)
+            checker = _checker(how, history.values, shown.update)
             result = checker.check(history, budget)
         except MemoryError:
             return Result(UNKNOWN, "the machine has no more memory"), ""

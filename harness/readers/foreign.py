@@ -111,6 +111,7 @@ def load(
         events, taken = rows_of(read(_text(data, str(path)), str(path)), names)
         history = _history(events, str(path), split_key)
         history.taken = tuple(taken)
+        history.values = "text" if "values" in names.given else "cells"
         return history
     if columns:
         raise UserError(f"{path}: --columns is for CSV and spans, and this file is neither")

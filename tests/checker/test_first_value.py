@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from weaklink import check
 from weaklink.harness.cli import main
 
 
@@ -98,3 +99,32 @@ def test_a_map_of_first_values_is_for_the_models_of_many_keys(
 @pytest.mark.parametrize(("model", "first"), [("stack", "9"), ("counter", "a"), ("mutex", "1")])
 def test_what_a_model_cannot_hold_is_refused(tmp_path: Path, model: str, first: str) -> None:
     assert judged(tmp_path, [("read", None, 1)], "--model", model, "--initial", first) == 254
+
+
+@pytest.mark.parametrize(
+    ("row", "options"),
+    [
+        ("read,0.0", "register --initial 0.0"),
+        ("read,0", "register:0.0"),
+        ("read,1e5", "register --initial 1e5"),
+        ("read,True", "kv --initial True"),
+        ("dequeue,1.0", "fifo-queue --initial [1.0]"),
+        ('txn,"[[""r"", ""x"", 0.0]]"', 'rw-register --initial {"x":0.0}'),
+        ("read,1.50", "register --initial 1.50 --columns values=text"),
+        ("read,true", "register --initial true --columns values=text"),
+        ("read,9", 'register --initial "9" --columns values=text'),
+        ("get,1.0", "kv-append --initial 1.0 --columns values=text"),
+    ],
+)
+def test_a_first_value_is_read_as_the_cells_of_a_table_are(
+    tmp_path: Path, row: str, options: str
+) -> None:
+    (tmp_path / "h.csv").write_text(f"op,value,start,end\n{row},1,2\n")
+    assert main(["check", str(tmp_path / "h.csv"), "--jobs", "1", "--model", *options.split()]) == 0
+
+
+def test_only_a_table_takes_a_first_value_of_0_0_for_0(tmp_path: Path) -> None:
+    (tmp_path / "h.csv").write_text("op,value,start,end\nread,0.0,1,2\n")
+    assert check(tmp_path / "h.csv", "register:0.0").verdict == "valid"
+    assert judged(tmp_path, [("read", None, 0.0)], "--model", "register:0.0") == 0
+    assert judged(tmp_path, [("read", None, 0)], "--model", "register:0.0") == 1
