@@ -8,10 +8,10 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker import wording
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.model import READS, UNKNOWN, Model, Plain, freeze, tag, unfit
 from weaklink.checker.models import MODELS
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import VALID, Anomaly, Budget
 from weaklink.harness.history import History
 from weaklink.harness.op import OK, Op

@@ -10,7 +10,6 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, explaining
 from weaklink.checker.calls import Unfit
 from weaklink.checker.compiled import may_pay
@@ -23,6 +22,8 @@ from weaklink.checker.explain.words.any_model import NO_ORDER
 from weaklink.checker.explain.words.phrases import say_at
 from weaklink.checker.explain.words.undecided import say_undecided, undecided
 from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
+from weaklink.checker.violation import of_keys
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
 from weaklink.harness.gc_paused import gc_paused
@@ -182,7 +183,7 @@ class _Judged:
             anomalies = self._explain(history, bad[:explained], budget)
             left = len(bad) - 1
             more = f" (and {left} more {'key' if left == 1 else 'keys'})" if left else ""
-            said = anomalies[0].headline + wording.keys(anomalies[0].key, len(bad))
+            said = anomalies[0].headline + of_keys(anomalies[0].key, len(bad))
             return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
         if len(self.verdicts) < len(self._encoded.tasks):
             return self._unknown(history)

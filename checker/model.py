@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
 from typing import Any
 
-from weaklink.checker import wording
+from weaklink.harness import wording
 
 UPDATE = 0  # may change the state, or is legal only in some states
 OBSERVER = 1  # never changes the state where it is legal
@@ -97,7 +97,9 @@ class Model:
 
     def show(self, state: Any) -> str:
         """A state in words."""
-        return "{" + wording.items(state) + "}" if isinstance(state, Set) else wording.state(state)
+        if isinstance(state, Set):
+            return "{" + elements_of(state) + "}"
+        return wording.value(state[0] if isinstance(state, tuple) and len(state) == 1 else state)
 
     def why(self, state: Any, f: str, value: Any, result: Any) -> str | None:
         """Why an operation is not legal in a state; None leaves that to a general sentence."""
@@ -109,6 +111,11 @@ class Model:
 
 
 MEMBERS = tuple(name for name in vars(Model) if not name.startswith("_") and name != "defines")
+
+
+def elements_of(state: Iterable[Any]) -> str:
+    """The first dozen elements of a state that has no order, in words."""
+    return wording.few(map(wording.value, sorted(state, key=repr)), 12)
 
 
 def _refuse_slips(cls: type) -> None:

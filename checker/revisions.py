@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from weaklink.checker.calls import answered, by_end, name_of
-from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, who
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import zxid
 
 READ = "read"
 WRITES = ("write", "cas", "add")

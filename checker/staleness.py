@@ -40,7 +40,6 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT
 from weaklink.checker.calls import Unfit, greatest_so_far
 from weaklink.checker.decide.decide import Deciding, KeyVerdict, decide, verdict_of
@@ -56,7 +55,7 @@ from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, 
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.common import Meter, Progress
-from weaklink.checker.violation import DRAWN
+from weaklink.checker.violation import DRAWN, of_keys
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
@@ -111,7 +110,7 @@ class BoundedStaleness:
         if bad:
             anomalies = tuple(tell(budget) for tell in [*bad.values()][:DRAWN])
             more = "" if len(bad) == 1 else f" (and {len(bad) - 1} more keys)"
-            said = anomalies[0].headline + wording.keys(anomalies[0].key, len(bad))
+            said = anomalies[0].headline + of_keys(anomalies[0].key, len(bad))
             return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
         if rounds.reached:
             return Result(UNKNOWN, f"{rounds.stopped}: {decided} of {len(keys)} keys decided", data)

@@ -14,8 +14,8 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import when_over
+from weaklink.harness import wording
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result
 from weaklink.harness.fault_interval import (
@@ -179,6 +179,18 @@ def who(call: Call) -> str:
     return f"process {call.invoke.process}"
 
 
+def of_keys(first: Any, count: int) -> str:
+    """Which keys are wrong, for the end of a headline; nothing where there is only one object.
+
+    >>> of_keys("a", 1), of_keys(7, 3), of_keys(None, 1)
+    (' (key "a")', ' (key 7 and 2 other keys)', '')
+    """
+    if first is None or first is UNSET:
+        return ""
+    others = f" and {wording.several(count - 1, 'other key')}" if count > 1 else ""
+    return f" (key {wording.value(first)}{others})"
+
+
 def in_all(count: int, what: str) -> str:
     """How many there are, for the end of a sentence about the first.
 
@@ -186,14 +198,3 @@ def in_all(count: int, what: str) -> str:
     (' (3 such reads)', '')
     """
     return f" ({count:,} {what})" if count > 1 else ""
-
-
-def zxid(position: int | None) -> str:
-    """A zxid as epoch:index; a number without an epoch (etcd's) as it is.
-
-    >>> zxid(2 << 32 | 15), zxid(89)
-    ('2:15', '89')
-    """
-    if position is None:
-        return "?"
-    return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)

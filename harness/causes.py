@@ -18,8 +18,8 @@ from weaklink.harness.error import UserError
 from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.nights import Kept, Seen, Tally
-from weaklink.harness.report.labels import clean, several
 from weaklink.harness.store import BRIEF, decoded, first_picture
+from weaklink.harness.wording import clean, several
 
 FAILURES = "failures.json"
 

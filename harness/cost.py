@@ -12,6 +12,7 @@ from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.protocol import Message, NodeId
 from weaklink.harness.contracts.system import Carries, System, everyone, types_in
 from weaklink.harness.error import nearest
+from weaklink.harness.wording import few
 
 SAID = 12  # kinds that are named where one was not known
 
@@ -113,10 +114,8 @@ def _hint(word: str, known: Mapping[str, Kind]) -> str:
     like = get_close_matches(word, sorted(known), n=SAID)
     room = next(iter(known.values())).type.__module__  # a system's own messages come first
     rest = sorted(known, key=lambda name: (known[name].type.__module__ != room, name))
-    shown = list(dict.fromkeys([*like, *rest]))[:SAID]
     meant = f"did you mean {like[0]!r}? " if like else ""
-    more = f" and {len(known) - len(shown)} more" if len(shown) < len(known) else ""
-    return f"{meant}Known: {', '.join(shown)}{more}"
+    return f"{meant}Known: {few(dict.fromkeys([*like, *rest]), SAID)}"
 
 
 def kinds_of(system: System) -> dict[str, Kind]:

@@ -11,7 +11,7 @@ from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.plan.model import Plan
-from weaklink.harness.report.labels import clean
+from weaklink.harness.wording import clean
 
 if TYPE_CHECKING:
     from weaklink.harness.contracts.driver import Status

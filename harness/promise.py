@@ -23,6 +23,7 @@ from weaklink.harness.clock import SECOND, Nanos, duration
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.drawn import COUNT, Operation
 from weaklink.harness.error import nearest
+from weaklink.harness.wording import few
 
 ALWAYS, IN_THE_END, PYTHON = "always", "in the end", "python"
 ONCE, AT_LEAST, AT_MOST = "once", "at least once", "at most once"
@@ -238,12 +239,11 @@ def _few(values: Sequence[Any]) -> str:
     >>> _few([[5, 2], [6, 2]]), _few([7])
     ('(5, 2), (6, 2)', '7')
     """
-    parts = [_single(value) for value in values[:LISTED]]
     shown = [
         f"({', '.join(map(in_words, one))})" if isinstance(one, (list, tuple)) else in_words(one)
-        for one in parts
+        for one in map(_single, values)
     ]
-    return ", ".join(shown) + (", ..." if len(values) > LISTED else "")
+    return few(shown, LISTED)
 
 
 # From a plan.

@@ -32,7 +32,7 @@ class Weaklink:
         plan expects, or is unknown."""
         from weaklink.harness.commands.paragraph import paragraph
         from weaklink.harness.library import carried_out
-        from weaklink.harness.report.labels import visible
+        from weaklink.harness.wording import visible
 
         outcome, loaded = carried_out(plan, changes, self._folder / "results")
         if outcome.exit:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
@@ -397,3 +398,8 @@ def write_whole(path: Path, content: bytes | str) -> None:
         os.replace(fresh, path)
     finally:
         fresh.unlink(missing_ok=True)
+
+
+def file_name(text: str) -> str:
+    """The text as a file's name: letters, digits, dots, dashes and underscores only; maybe ""."""
+    return re.sub(r"[^A-Za-z0-9._-]+", "_", text).strip("._-")[:60]

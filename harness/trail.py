@@ -36,6 +36,7 @@ from weaklink.harness.contracts.protocol import (
 from weaklink.harness.history import Call
 from weaklink.harness.op import Op
 from weaklink.harness.store import decoded
+from weaklink.harness.wording import request, say, several
 
 FILE = "trail.json"
 MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # what a core is given
@@ -153,6 +154,7 @@ def in_words(steps: Sequence[Traced], chosen: Mapping[int, str]) -> tuple[Step, 
     numbers = {i: number for number, i in enumerate(sorted(chosen), 1)}
     often = _how_often(steps)
     changing = Counter(_ANY.sub("", name) for step in steps for name in step.changes)
+    begun = {step.given.index: step.given for step in steps if step.kind == INVOKE}
     told = []
     for i, number in numbers.items():
         step = steps[i]
@@ -166,7 +168,7 @@ def in_words(steps: Sequence[Traced], chosen: Mapping[int, str]) -> tuple[Step, 
                 step.time,
                 step.node,
                 _got(step),
-                _few(_did(step), EFFECTS),
+                _few(_did(step, begun), EFFECTS),
                 _few(changed, CHANGES),
                 tuple(ran),
                 list(chosen).index(i) + 1,
@@ -304,7 +306,7 @@ def _got(step: Traced) -> str:
     if step.kind == TIMER:
         return f"timer {step.given!r} fires"
     if step.kind == INVOKE:
-        return f"begins {_operation(step.given)}"
+        return f"begins {request(step.given).what}"
     if not step.given:
         return "starts with an empty disk"
     last = {type(record): record for record in step.given}
@@ -312,7 +314,7 @@ def _got(step: Traced) -> str:
     return f"starts from its disk, whose last records are {kinds}"
 
 
-def _did(step: Traced) -> list[str]:
+def _did(step: Traced, begun: Mapping[int, Op]) -> list[str]:
     """A step's effects, but for timers. A message that goes to several nodes is said once."""
     did: list[str] = []
     said = ""
@@ -333,17 +335,13 @@ def _did(step: Traced) -> list[str]:
         elif isinstance(effect, Snapshot | Compact):
             did.append(f"replaces its disk's contents with {show(effect.record)}")
         elif isinstance(effect, Complete):
-            did.append(f"completes {_operation(effect.op)}: {effect.op.type}")
+            phrase = say(Call(begun.get(effect.op.index, effect.op), effect.op))
+            did.append(f"completes {phrase.what}, which {phrase.came}".rstrip(","))
         elif isinstance(effect, Observe):
-            did.append(f"sees {_operation(effect.op)}")
+            did.append(f"sees {request(effect.op).what}")
         elif isinstance(effect, Note):
             did.append(f"logs {effect.what} {show(effect.data)}")
     return did
-
-
-def _operation(op: Op) -> str:
-    key = f" of key {op.key}" if op.key or op.key == 0 else ""
-    return f"{op.f}{key}" + ("" if op.value is None else f" {show(op.value, 100)}")
 
 
 def _few(texts: Sequence[str], most: int) -> tuple[str, ...]:
@@ -365,7 +363,7 @@ def show(value: Any, room: int = WIDE) -> str:
 
 def _shown(value: Any, depth: int) -> str:
     if isinstance(value, Length):
-        return f"{int(value)} item{'' if value == 1 else 's'}"
+        return several(value, "item")
     if isinstance(value, bytes):
         return f"{len(value)} bytes"
     if value is None or isinstance(value, str | int | float):

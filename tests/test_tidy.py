@@ -97,7 +97,7 @@ def test_rooms_import_only_what_they_may() -> None:
 
 
 JUDGE = """
-    wording fewest spans budget processes model calls violation models compiled
+    fewest spans budget processes model calls violation models compiled
     encode search exact decide explain online watcher linearizable first_value check
     staleness promises revisions run recipes workloads transactions zookeeper etcd
 """.split()  # the files and folders of checker/: each imports only those before it

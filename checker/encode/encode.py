@@ -13,7 +13,6 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit
 from weaklink.checker.encode import sort
 from weaklink.checker.encode.kinds import KEY, PROCESS, F, Objects, identify
@@ -21,6 +20,7 @@ from weaklink.checker.encode.sort import INVOKED, UNSURE, Keys, Meaning
 from weaklink.checker.encode.tasks import Encoded, Event, Tasks, in_turn
 from weaklink.checker.model import DIFFERED, READS, UNKNOWN, Head, Model, freeze, tag, unfit
 from weaklink.checker.models.register import refused_cas
+from weaklink.harness import wording
 from weaklink.harness.coded import ABSENT, CodedLines, Lines, code_lines, decoded
 from weaklink.harness.history import History
 from weaklink.harness.op import Op

@@ -18,7 +18,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.encode import unanswered
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
 from weaklink.checker.explain.core import MOST_NAMED, Core
@@ -29,6 +28,7 @@ from weaklink.checker.fewest import fewest
 from weaklink.checker.model import OBSERVER, UNKNOWN, Model, as_model, is_bundled
 from weaklink.checker.models.lock import FencedLock, LeasedLock
 from weaklink.checker.models.register import VersionedRegister
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Anomaly, Budget
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
@@ -199,5 +199,6 @@ def hidden_answers(
     for task in tasks:
         if task.f in fs.get(type(model), ("increment",)) and task.must and task.result is not None:
             asked, done = history.ops[task.at], history.ops[history.partner[task.at]]
-            if history.index(task.at) in named and asked.value == done.value:
+            is_hidden = asked.value == done.value and asked.f != "increment"
+            if history.index(task.at) in named and is_hidden:
                 yield f"{say(history, task)} returned {wording.value(done.value)}"

@@ -6,7 +6,6 @@ import re
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from weaklink.checker import wording
 from weaklink.checker.model import (
     BLIND,
     OBSERVER,
@@ -22,6 +21,7 @@ from weaklink.checker.model import (
 from weaklink.checker.models.number import Counter, is_same_number
 from weaklink.checker.models.queue import AppendList
 from weaklink.checker.models.register import CasRegister, is_pair, refused_cas
+from weaklink.harness import wording
 
 
 class KvAppend(Model):
@@ -274,7 +274,8 @@ class Many(Model):
 
     def show(self, state: Any) -> str:
         """The keys that differ from what they were at first."""
-        parts = [f"{wording.value(key)} = {wording.state(one)}" for key, one in state.held.items()]
+        shown = super().show
+        parts = [f"{wording.value(key)} = {shown(one)}" for key, one in state.held.items()]
         return "{" + ", ".join(sorted(parts)) + "}" if parts else "as at first"
 
     def parts(self, f: str, value: Any, result: Any) -> list[Part]:

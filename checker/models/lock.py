@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker import wording
 from weaklink.checker.model import UNKNOWN, UPDATE, FrozenMap, Model
+from weaklink.harness import wording
 
 
 class _Lock(Model):

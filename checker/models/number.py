@@ -5,8 +5,7 @@ from __future__ import annotations
 from math import inf, isfinite, isinf
 from typing import Any
 
-from weaklink.checker import wording
-from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Model, tag
+from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Model, elements_of, tag
 
 
 class Counter(Model):
@@ -89,7 +88,7 @@ class UniqueIds(Model):
 
     def show(self, state: Any) -> str:
         """The ids that are given out."""
-        return f"given out: {wording.items(state)}" if state else "all free"
+        return f"given out: {elements_of(state)}" if state else "all free"
 
 
 def is_same_number(a: Any, b: Any) -> bool:

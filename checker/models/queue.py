@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker import wording
 from weaklink.checker.model import OBSERVER, UNKNOWN, UPDATE, Head, Model, same, tag
+from weaklink.harness import wording
 
 
 class Box(Model):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from weaklink.checker import wording
 from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, UPDATE, Head, Model, freeze, same
+from weaklink.harness import wording
 
 
 class Register(Model):

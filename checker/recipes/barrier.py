@@ -29,10 +29,11 @@ from msgspec import Struct
 from weaklink.checker.calls import calls_of, name_of, number, number_in, when_called
 from weaklink.checker.recipes.lock import excuses
 from weaklink.checker.spans import Span, union, without
-from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who
 from weaklink.harness.clock import Nanos, duration, show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import zxid
 
 EARLY = Rule(
     "began before all had entered", "a client passed the barrier before all had reached it"

@@ -22,11 +22,12 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker import wording
 from weaklink.checker.calls import answered, by_end, by_key, calls_of, grouped, number, setbacks
-from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, who
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import zxid
 
 MIX = Rule("mixed configuration", "a client read a mix of different configurations")
 UNASKED = Rule(

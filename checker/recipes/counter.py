@@ -22,9 +22,10 @@ from itertools import pairwise
 from typing import Any
 
 from weaklink.checker.calls import answered, by_end, by_key, calls_of, greatest_before, number
-from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import zxid
 
 LOST = Rule("lost update", "an acknowledged increment is missing from the counter")
 BACK = Rule("counter went back", "the counter went back")

@@ -21,7 +21,6 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker import wording
 from weaklink.checker.calls import setbacks
 from weaklink.checker.recipes.lock import (
     LEADER,
@@ -35,10 +34,12 @@ from weaklink.checker.recipes.lock import (
     two,
     went_back,
 )
-from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, who
+from weaklink.harness import wording
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import zxid
 
 FELL = Rule("older leader after a newer one", "an older leader was elected after a newer one")
 AFTER = Rule(

@@ -25,7 +25,6 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import (
     answered,
     by_key,
@@ -40,12 +39,14 @@ from weaklink.checker.calls import (
 )
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.spans import Span, union, without
-from weaklink.checker.violation import Rule, Violation, counted, edge, in_all, result_of, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, in_all, result_of, who
+from weaklink.harness import wording
 from weaklink.harness.clock import Nanos, duration, show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import intervals
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INFO, WATCH
+from weaklink.harness.wording import zxid
 
 # Critical sections: who held which lock, or led, from when to when, and what was done there.
 

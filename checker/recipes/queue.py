@@ -34,9 +34,10 @@ from weaklink.checker.calls import (
     setbacks,
 )
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Rule, Violation, counted, edge, who, zxid
+from weaklink.checker.violation import Rule, Violation, counted, edge, who
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import zxid
 
 TWICE = Rule("taken twice", "the queue delivered an item twice")
 NOWHERE = Rule("item from nowhere", "the queue delivered an item that had not been put in")

@@ -7,9 +7,9 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker import wording
 from weaklink.checker.calls import grouped
 from weaklink.checker.violation import Rule, Violation, result_of
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.contracts.protocol import Dump, NodeId, alike
 from weaklink.harness.history import History

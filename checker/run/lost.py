@@ -8,9 +8,9 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import answered, calls_of, name_of
 from weaklink.checker.violation import Rule, Violation, edge, result_of
+from weaklink.harness import wording
 from weaklink.harness.clock import Nanos, show
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.history import Call, History

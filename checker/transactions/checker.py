@@ -10,7 +10,6 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
@@ -19,6 +18,7 @@ from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, obser
 from weaklink.checker.transactions.parts import Parts, key_by_key, parts, starting
 from weaklink.checker.transactions.proof import Proof
 from weaklink.checker.violation import DRAWN, Violation, result_of, with_others
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst
 from weaklink.harness.error import nearest
 from weaklink.harness.history import History

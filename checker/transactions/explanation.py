@@ -13,13 +13,13 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import name_of, when_over
 from weaklink.checker.transactions.level import REPEATABLE, SERIALIZABLE, Level
 from weaklink.checker.transactions.observed import BREAKS, Flaw
 from weaklink.checker.transactions.parts import Parts
 from weaklink.checker.transactions.proof import Proof, Step
 from weaklink.checker.violation import Rule, Violation, edge
+from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.history import Call, History
 

@@ -15,11 +15,11 @@ from typing import Any
 import numpy as np
 from msgspec import Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit
 from weaklink.checker.transactions.level import ATOMIC, COMMITTED, UNCOMMITTED, VIEW
 from weaklink.checker.transactions.parts import Column, Parts
 from weaklink.checker.transactions.precedence import Versions
+from weaklink.harness import wording
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.op import FAIL, OK, TYPES
 

@@ -15,9 +15,9 @@ import numpy as np
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit, name_of
 from weaklink.checker.encode.tasks import FOREVER
+from weaklink.harness import wording
 from weaklink.harness.coded import ABSENT, MOST, NULL
 from weaklink.harness.columns import HistoryColumns
 from weaklink.harness.gc_paused import gc_paused

@@ -15,7 +15,6 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit, answered, by_end, calls_of
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
@@ -28,6 +27,7 @@ from weaklink.checker.workloads.judge import (
     judge,
     shown,
 )
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Edge, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import Op

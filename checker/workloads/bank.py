@@ -11,10 +11,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit, answered, by_end, grouped
 from weaklink.checker.violation import Rule, Violation, edge, who
 from weaklink.checker.workloads.judge import OfKey, judge, shown
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 

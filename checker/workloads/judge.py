@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit, by_key
 from weaklink.checker.model import freeze
-from weaklink.checker.violation import DRAWN, Violation, result_of
+from weaklink.checker.violation import DRAWN, Violation, of_keys, result_of
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import Call, History
@@ -75,7 +75,7 @@ def _result(history: History, keys: dict[Any, OfKey]) -> Result:
         lacks = next((_of(key, one.lacks) for key, one in keys.items() if one.lacks), None)
         return result_of(history, [], data, lacks)
     key, first = next(iter(wrong.items()))
-    cause, headline = _of(key, first.words), first.rule.headline + wording.keys(key, len(wrong))
+    cause, headline = _of(key, first.words), first.rule.headline + of_keys(key, len(wrong))
     return result_of(history, [*wrong.values()][:DRAWN], data, cause=cause, headline=headline)
 
 

@@ -18,10 +18,10 @@ import networkx as nx
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit, answered, by_end, grouped
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import LISTED, OfKey, element, in_order, judge, shown
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 

@@ -7,10 +7,10 @@ from collections.abc import Hashable, Sequence
 from functools import partial
 from typing import Any
 
-from weaklink.checker import wording
 from weaklink.checker.calls import answered, by_end, calls_of
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import OfKey, element, elements, in_order, judge
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 

@@ -11,11 +11,11 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import answered, by_end, calls_of, when_called
 from weaklink.checker.spans import runs
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import OfKey, element, elements, in_order, judge, shown
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.readers import edn

@@ -16,7 +16,7 @@ from itertools import pairwise
 from typing import Any
 
 from weaklink.checker.calls import first_from, greatest_before, greatest_so_far, grouped, tally
-from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others, zxid
+from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others
 from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import Witness, log_rules, witness
@@ -40,6 +40,7 @@ from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.fault_interval import FaultInterval, intervals
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
+from weaklink.harness.wording import zxid
 
 CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
 OF_LOGS = ("Z7", "Z8", "Z9")

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from weaklink.checker.calls import Unfit
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
-from weaklink.checker.violation import Rule, zxid
+from weaklink.checker.violation import Rule
 from weaklink.checker.zookeeper.chain import REGISTER, Chains, Registers, chains
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import Witness
@@ -34,6 +34,7 @@ from weaklink.checker.zookeeper.tree import CHILD, DELETED, Replay
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE
+from weaklink.harness.wording import zxid
 
 LINEARIZABLE = "linearizable"
 ZOOKEEPER = "zookeeper"

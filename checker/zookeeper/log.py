@@ -13,14 +13,14 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.spans import runs
-from weaklink.checker.violation import zxid
 from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, fits
+from weaklink.harness import wording
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.error import HistoryError
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE, Op, code_of
+from weaklink.harness.wording import zxid
 
 INDEX = 0xFFFFFFFF  # the part of a zxid that is the entry's place in the log
 UPDATES = PARTS | {"multi"}

@@ -13,13 +13,14 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from weaklink.checker import wording
-from weaklink.checker.violation import Rule, Violation, edge, zxid
+from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.log import FIELDS, Entry, Log, merge, plain
 from weaklink.checker.zookeeper.request import AT_ITS_PLACE, WRITE, Asked, Request, last_line, who
 from weaklink.checker.zookeeper.tree import flags_of, parts_of
+from weaklink.harness import wording
 from weaklink.harness.history import History
 from weaklink.harness.op import code_of
+from weaklink.harness.wording import zxid
 
 TYPES = {"write": ("create", "setData"), "cas": ("create", "setData"), "close": ("closeSession",)}
 CERTAIN = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})

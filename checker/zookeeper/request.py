@@ -9,13 +9,12 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation, zxid
+from weaklink.checker.violation import Violation
+from weaklink.harness import wording
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL, INFO, OK, Op, code_of
-
-MOST_PARTS = 3  # of a multi, named in a sentence
+from weaklink.harness.wording import zxid
 
 READ, WRITE, SYNC = range(3)
 READS = frozenset({"exists", "getData", "getChildren", "read"})
@@ -163,19 +162,10 @@ def last_line(*requests: Request) -> int:
 
 def what(r: Request) -> str:
     """What was asked: "getData /a", "setData /a to 5"."""
-    path = r.path
-    if r.f == "multi":
-        parts = [f"{op[0]} {op[1]}" for op in r.value]
-        more = [f"+{len(parts) - MOST_PARTS}"] if len(parts) > MOST_PARTS else []
-        return f"multi ({', '.join([*parts[:MOST_PARTS], *more])})"
-    if r.f in ("create", "setData") and path is not None and len(r.value) > 1:
-        data = "" if r.value[1] is None else f" {'with' if r.f == 'create' else 'to'} "
-        return f"{r.f} {path}{data}{wording.value(r.value[1]) if data else ''}"
-    if r.f == "write":
-        return f"write {wording.value(r.value)} at {path}"
-    if r.f == "cas" and _is_list(r.value, 2):
-        return f"cas {wording.value(r.value[0])} -> {wording.value(r.value[1])} at {path}"
-    return f"{r.f} {path}" if path is not None else r.f
+    asked = wording.say(r).asked
+    if r.f in ("write", "cas"):
+        return f"{asked} at {r.path}"
+    return f"{r.f} {r.path}" if r.f in ("read", "sync") and r.path else str(asked)
 
 
 def who(r: Request) -> str:

@@ -18,13 +18,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.calls import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.checker.zookeeper.chain import Chains, Link, chains, session
 from weaklink.checker.zookeeper.request import Request, requests, shown, who
+from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History

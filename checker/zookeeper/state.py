@@ -16,9 +16,8 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.calls import greatest_before
-from weaklink.checker.violation import Rule, Violation, edge, zxid
+from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.log import INDEX, Entry, Log, plain
 from weaklink.checker.zookeeper.place import Witness, is_of
 from weaklink.checker.zookeeper.request import (
@@ -42,8 +41,10 @@ from weaklink.checker.zookeeper.tree import (
     parts_of,
     split,
 )
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.op import code_of
+from weaklink.harness.wording import zxid
 
 UPDATES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 OF_CHILDREN = ("pzxid", "cversion", "numChildren")

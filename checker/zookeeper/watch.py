@@ -21,13 +21,14 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker.calls import greatest_so_far, grouped
-from weaklink.checker.violation import Rule, Violation, edge, zxid
+from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.log import INDEX
 from weaklink.checker.zookeeper.place import Witness
 from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who, zxid_of
 from weaklink.checker.zookeeper.tree import CHANGED, CHILD, CREATED, DELETED, Replay
 from weaklink.harness.history import History
 from weaklink.harness.op import WATCH
+from weaklink.harness.wording import zxid
 
 DATA, CHILDREN = "data", "children"  # what a watch is on
 KIND_OF = {"exists": DATA, "getData": DATA, "getChildren": CHILDREN}

@@ -35,11 +35,11 @@ from weaklink.harness.explore.faults import unpromised
 from weaklink.harness.outcome import RunResult, gist, judge
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.progress import LINE_EVERY
-from weaklink.harness.report.labels import clean, several
 from weaklink.harness.run import passing
 from weaklink.harness.settings import Value
 from weaklink.harness.situations import NOBODY, Situation
 from weaklink.harness.store import ask_inside, folder_name, load_outcome, write_json
+from weaklink.harness.wording import clean, several
 
 SHRINKING = {"sim": 60 * SECOND, "live": 600 * SECOND}  # for one failure, at most
 FIT = {"sim": 0, "live": 10}  # runs into that time, at least: fewer live ones find nothing smaller

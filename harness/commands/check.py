@@ -34,9 +34,9 @@ from weaklink.harness.op import OK
 from weaklink.harness.own_module import own
 from weaklink.harness.readers.names import Names
 from weaklink.harness.readers.notes import notes
-from weaklink.harness.report.labels import clean, file_name, several, visible
 from weaklink.harness.report.text import lines, summary
-from weaklink.harness.store import ask_inside
+from weaklink.harness.store import ask_inside, file_name
+from weaklink.harness.wording import clean, several, visible
 
 if TYPE_CHECKING:
     from weaklink.checker.linearizable import Watch

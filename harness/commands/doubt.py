@@ -28,7 +28,7 @@ from weaklink.harness.lies.operations import asking
 from weaklink.harness.outcome import RunResult
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.progress import counted
-from weaklink.harness.report.labels import several
+from weaklink.harness.wording import several
 
 TRIES = 3  # runs that show whether a change of the plan helps
 LONG = 120.0  # seconds that are worth a warning

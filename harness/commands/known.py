@@ -14,7 +14,7 @@ from weaklink.harness.commands.terminal import say
 from weaklink.harness.error import UserError, WorldError, nearest
 from weaklink.harness.live.hosts.probe import probe
 from weaklink.harness.plan.model import Plan
-from weaklink.harness.report.labels import clean
+from weaklink.harness.wording import clean
 
 FOLDER = "known"
 POWER = "power cuts of databases"

@@ -13,7 +13,7 @@ from weaklink.harness.contracts.system import is_own
 from weaklink.harness.error import PlanError
 from weaklink.harness.plan.model import Plan
 from weaklink.harness.plan.read import read_plan
-from weaklink.harness.report.labels import clean
+from weaklink.harness.wording import clean
 
 JUDGED = (ZOOKEEPER, STALENESS)  # what `check --model` knows beside the models
 

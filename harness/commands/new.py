@@ -28,6 +28,7 @@ from weaklink.harness.error import UserError, WorldError
 from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.live.console import PIPELINE, Console
 from weaklink.harness.live.hosts.probe import seems_python
+from weaklink.harness.wording import several
 from weaklink.systems.external import guess
 
 KNOWN = re.compile(r"client|node|number|address|data|peers|members|each_peer|each_member|n\d+")
@@ -365,7 +366,7 @@ def _write_plan(
     text = PLAN.format(**words, nemesis="\n".join(faults))
     plan.write_text(text + (LED if seen and seen.led else ""))
     what = "killed and cut off" if nodes > 1 else "paused" if forgets else "killed"
-    say(f"wrote {plan}: {nodes} node{'s' if nodes > 1 else ''}, {what} again and again")
+    say(f"wrote {plan}: {several(nodes, 'node')}, {what} again and again")
     if forgets:
         say(f"(only paused, since {name} forgets what it had acknowledged when it is killed.")
         say("If it should remember, it lacks an option or has a bug: the plan has the line for it)")

@@ -21,7 +21,6 @@ from weaklink.harness.exit_code import (
 )
 from weaklink.harness.outcome import Judged, RunResult
 from weaklink.harness.plan.model import Plan, hosts_in_words
-from weaklink.harness.report.labels import clean, several, visible
 from weaklink.harness.report.notes import (
     INVARIANTS,
     cause_in,
@@ -31,6 +30,7 @@ from weaklink.harness.report.notes import (
     planted,
 )
 from weaklink.harness.store import BRIEF, first_picture
+from weaklink.harness.wording import clean, several, visible
 
 LINEARIZABLE = {
     VALID: "linearizable",

@@ -18,9 +18,9 @@ from weaklink.harness.error import PlanError, UserError
 from weaklink.harness.exit_code import EXIT_BROKEN, worst_within
 from weaklink.harness.outcome import Judged, headline, judge
 from weaklink.harness.report.gallery import ANOMALIES, DRAWN
-from weaklink.harness.report.labels import clean
 from weaklink.harness.run import check_all, of_a_part
 from weaklink.harness.store import StoredRun, ask_inside, load_run
+from weaklink.harness.wording import clean
 
 
 class Again(Struct, frozen=True):

@@ -32,7 +32,6 @@ from weaklink.harness.interpreter import Interpreter
 from weaklink.harness.outcome import Judged, RunResult, expected, wrongs
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report.brief import Shrinking, tell_shrinking
-from weaklink.harness.report.labels import several
 from weaklink.harness.run import check_all, run_plan
 from weaklink.harness.shrink import Failed, explicit, failed, removed, shrunk, with_fewer_choices
 from weaklink.harness.store import (
@@ -46,6 +45,7 @@ from weaklink.harness.store import (
     point,
     write_whole,
 )
+from weaklink.harness.wording import several
 
 LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
 AGAIN = 5  # runs of the smallest plan of a live run

@@ -16,8 +16,8 @@ import msgspec
 import typer
 
 from weaklink.harness.error import UserError, raised_at, shortened
-from weaklink.harness.report.labels import visible
 from weaklink.harness.store import LOG, ask_inside
+from weaklink.harness.wording import visible
 
 HISTORY_LENGTH = 1000
 

@@ -14,6 +14,7 @@ from weaklink.harness.lies.client import Lie, Talk
 from weaklink.harness.lies.operations import APPEND, ONCE
 from weaklink.harness.op import FAIL, INFO, OK, Op, info, ok
 from weaklink.harness.plan.model import Plan
+from weaklink.harness.wording import bare, request
 
 Changes = Mapping[Any, tuple[str, Any, Any]]  # by key: what was done, with what, and what was there
 ANYONE = ""  # in place of a node: what a client wrote itself, every node is to know
@@ -80,7 +81,7 @@ class Dropped(Hidden):
             done = replace(done, value=operations.as_if_done(op, done.value))
         else:
             done = self._made_up(op)
-        self.tell(op, f"{_said(op)} was acknowledged, and never sent")
+        self.tell(op, f"{request(op)} was acknowledged, and never sent")
         return done
 
     def _may_be(self, op: Op) -> bool:
@@ -120,7 +121,7 @@ class Old(Lie):
         asked = operations.question(op, self.reads)
         if asked is not None and now >= self.moment and not self.told:
             for value in self._outdated((op.process, done.session, asked), done.node):
-                self.told = f"{_said(op)} was answered with {value!r:.60}, which was old"
+                self.told = f"{request(op)} was answered with {bare(value)}, which was old"
                 return replace(done, value=value)
         for question, value in operations.learnt(op, done, self.reads):
             known = self._known.get((op.process, done.session, question), [])
@@ -156,7 +157,7 @@ class Twice(Hidden):
         """Do something twice, and answer once."""
         if self._is_due and self._first is not None and not self.told:
             again, self._first, self._is_due = self._first, None, False
-            self.told = f"{_said(again)} was done again, later"
+            self.told = f"{request(again)} was done again, later"
             copy = yield replace(again, process=op.process, index=op.index)
             if copy.type == INFO:
                 return info(op, copy.error)
@@ -175,7 +176,7 @@ class Twice(Hidden):
         else:
             copy = yield op
             if copy.type != FAIL:
-                self.tell(op, f"{_said(op)} was done twice")
+                self.tell(op, f"{request(op)} was done twice")
             return copy if copy.type == INFO else done
         return done
 
@@ -209,7 +210,7 @@ class Half(Lie):
         elif now >= self.moment and not self.told:
             for change in reversed(known):
                 if (value := _halved(op, done.value, change)) is not None:
-                    self.told = f"{_said(op)} was shown half of what was done to {list(change)}"
+                    self.told = f"{request(op)} was shown half of what was done to {list(change)}"
                     return replace(done, value=value)
         self._latest |= {key: value for _, key, value in operations.parts(done)}
         return done
@@ -241,10 +242,3 @@ def _halved(op: Op, seen: Any, changes: Changes) -> Any:
 def _shows(value: Any, change: tuple[str, Any, Any]) -> bool:
     f, new, _ = change
     return new in (value or ()) if f == APPEND else value == new
-
-
-def _said(op: Op) -> str:
-    """An operation in a few words."""
-    key = "" if op.key is UNSET else f" of key {op.key}"
-    value = "" if op.value is None else f" {op.value!r:.60}"
-    return f"{op.f}{value}{key} by process {op.process}"

@@ -66,6 +66,7 @@ from weaklink.harness.live.operator import Laid, Operator
 from weaklink.harness.live.options import Options
 from weaklink.harness.live.ports import FREE, Reserved, elsewhere, free, listening, taken
 from weaklink.harness.live.program_clocks import ProgramClocks, sharing
+from weaklink.harness.wording import several
 
 LOOK_EVERY = 0.05  # seconds between looks whether a node is ready
 DO_AGAIN = 0.3  # seconds
@@ -353,7 +354,7 @@ class Programs(Cluster):
         if isinstance(self.hosts, LocalHosts) and self.hosts.why:
             return (f"nodes have no networks of their own: {self.hosts.why}. {RELAYS}",)
         revived = [
-            f"{node} ended by itself and was started again, {count} time{'s' if count > 1 else ''}"
+            f"{node} ended by itself and was started again, {several(count, 'time')}"
             for node, count in self._revived.items()
         ]
         return (*revived, *await self._missed(*distinct(self.hosts), self.hosts.own))

@@ -47,6 +47,7 @@ from weaklink.harness.plan.tree import (
 )
 from weaklink.harness.remote import has_password, hidden, remote
 from weaklink.harness.settings import NUMBER, Value
+from weaklink.harness.wording import listed
 
 T = TypeVar("T", bound=Struct)
 
@@ -402,8 +403,7 @@ def _named(key: str, unnamed: Mapping[str, str] | None = None) -> Reader:
             keys = [key, *(unnamed or {})]
             near = [n for it in keys for n in get_close_matches(it, list(tree.value), n=1)]
             hint = f"; is {near[0]!r} meant to be it?" if near else ""
-            *others, last = map(repr, keys)
-            known = f"{', '.join(others)} or {last}" if others else last
+            known = listed([*map(repr, keys)], "or")
             raise _Invalid(f"the mapping has no {known}{hint}")
         if not isinstance(name.value, str):
             raise _Invalid(f"expected a name, got {kind(name.value)}", key, name.place)

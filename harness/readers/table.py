@@ -24,6 +24,7 @@ from msgspec import Struct
 from weaklink.harness.error import HistoryError
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, UNREADABLE
 from weaklink.harness.readers.names import UNITS, USUAL, Names
+from weaklink.harness.wording import few
 
 Row = tuple[int, dict[str, Any]]  # of a file: the number of the line, and its fields
 
@@ -231,7 +232,7 @@ class _Reader:
         left = Counter(str(r.cells.get("span.name") or self._cell(r, "f")) for r in others)
         if left:
             counts = (f"{name} ({count:,})" for name, count in left.most_common())
-            self.notes.append(f"left out: {_few(counts, 20)}")
+            self.notes.append(f"left out: {few(counts, 20)}")
         return records
 
     def _related(self, spans: Sequence[Record]) -> list[Record]:
@@ -420,7 +421,7 @@ class _Reader:
         if all(re.fullmatch(r"0|[1-9][0-9]{0,17}", name) for name in names):
             return list(map(int, names))
         numbers = {name: i for i, name in enumerate(dict.fromkeys(names))}
-        self.notes.append(f"process {_few((f'{i} is {name}' for name, i in numbers.items()), 10)}")
+        self.notes.append(f"process {few((f'{i} is {name}' for name, i in numbers.items()), 10)}")
         return [numbers[name] for name in names]
 
     def _times(self, records: Sequence[Record], fields: Sequence[str]) -> list[list[Any]]:
@@ -535,8 +536,3 @@ def _is_null(cell: Any) -> bool:
 def _yes_or_no(cell: Any) -> Any:
     """True or False where a cell says so, also as databases write it; else the cell."""
     return _YES.get(str(cell).lower(), cell)
-
-
-def _few(texts: Iterable[str], most: int) -> str:
-    texts = list(texts)
-    return ", ".join(texts[:most]) + (f" and {len(texts) - most:,} more" if texts[most:] else "")

@@ -28,7 +28,6 @@ from weaklink.harness.report.canvas import (
     wrap,
 )
 from weaklink.harness.report.colour import FAINT, INK, OUTCOME_COLOURS, RED, SOFT
-from weaklink.harness.report.labels import at_time, clean
 from weaklink.harness.report.lanes import (
     MARK_COLOURS,
     MARK_WORDS,
@@ -45,6 +44,7 @@ from weaklink.harness.report.lanes import (
     placed,
 )
 from weaklink.harness.report.text import EARLY, beginning
+from weaklink.harness.wording import at_time, clean
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -19,17 +19,10 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.report.canvas import scale
 from weaklink.harness.report.colour import band_colour
 from weaklink.harness.report.graph import KINDS, OTHER, cycle_of
-from weaklink.harness.report.labels import (
-    clean,
-    describe,
-    exact,
-    show_error,
-    show_value,
-    who,
-)
 from weaklink.harness.report.lanes import distance, end_of, is_within, with_room
 from weaklink.harness.report.page import TEMPLATES, Drawn, environment, style
 from weaklink.harness.store import write_whole
+from weaklink.harness.wording import bare, clean, describe, exact, route, show_error
 
 if TYPE_CHECKING:
     from markupsafe import Markup
@@ -148,7 +141,7 @@ def _small_print(anomaly: Anomaly, chosen: Chosen, source: Source) -> list[tuple
 
 
 def _short(call: Call) -> dict[str, Any]:
-    return {"op": call.invoke.index, "what": describe(call), "who": who(call)}
+    return {"op": call.invoke.index, "what": describe(call), "who": route(call)}
 
 
 def _plain_order(number: int, order: Any, calls: Mapping[int, Call]) -> dict[str, Any]:
@@ -294,12 +287,9 @@ def _lanes(
         by_process.setdefault(call.invoke.process, []).append(call)
     lanes = []
     for process in sorted(by_process):
-        own_calls = by_process[process]
-        nodes = sorted({node for call in own_calls if (node := call.served_by)})
-        several = nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes"
-        label = f"process {process}" + (f" → {several}" if nodes else "")
-        core = max(rank.get(c.invoke.index, 0) for c in own_calls)
-        lanes.append(Lane(clean(label), core, any(is_within(c, window) for c in own_calls)))
+        own = by_process[process]
+        core = max(rank.get(c.invoke.index, 0) for c in own)
+        lanes.append(Lane(clean(route(*own)), core, any(is_within(c, window) for c in own)))
     return tuple(lanes), {process: i for i, process in enumerate(sorted(by_process))}
 
 
@@ -330,15 +320,15 @@ def _facts(call: Call) -> list[tuple[str, str]]:
     for name in ("key", "session"):
         value = getattr(op, name)
         if value is not UNSET:
-            facts.append((name, show_value(value, 60)))
+            facts.append((name, bare(value, 60)))
     if op.value is not None:
-        facts.append(("asked", show_value(op.value, 120)))
+        facts.append(("asked", bare(op.value, 120)))
     if done is not None and done.type == "ok" and done.value != op.value:
-        facts.append(("answer", show_value(done.value, 120)))
+        facts.append(("answer", bare(done.value, 120)))
     for name in ("observed", "position", "error"):
         value = getattr(done, name, UNSET)
         if value is not UNSET and value is not None:
-            show = show_error if name == "error" else show_value
+            show = show_error if name == "error" else bare
             facts.append((name, show(value, 120)))
     return facts
 
@@ -537,7 +527,7 @@ def _rung(call: Call, edge: Edge | None) -> Rung:
     kind = edge.kind if edge is not None else ""
     _, short, long = KINDS.get(kind, OTHER)
     why = clean(edge.label) if edge is not None and edge.label else long
-    return Rung(call.invoke.index, describe(call), who(call), kind, short or kind, why)
+    return Rung(call.invoke.index, describe(call), route(call), kind, short or kind, why)
 
 
 def kinds_of(rungs: Sequence[Rung]) -> list[str]:

@@ -12,9 +12,9 @@ from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.fault_interval import events
 from weaklink.harness.history import History
 from weaklink.harness.outcome import OF_THE_END, Judged
-from weaklink.harness.report.labels import several
 from weaklink.harness.report.notes import INVARIANTS, SAID, one_sided
 from weaklink.harness.trail import Trail
+from weaklink.harness.wording import several
 
 SYSTEM, PLAN, HARNESS, MACHINE = "system", "plan", "harness", "machine"
 

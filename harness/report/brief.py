@@ -29,16 +29,6 @@ from weaklink.harness.outcome import Judged, decisive, headline, unfinished
 from weaklink.harness.plan.model import Plan, dump_plan
 from weaklink.harness.report import blame
 from weaklink.harness.report.blame import Blame
-from weaklink.harness.report.labels import (
-    at_time,
-    clean,
-    describe,
-    several,
-    show_error,
-    show_value,
-    visible,
-    within,
-)
 from weaklink.harness.report.lanes import core_of, index_calls, seen_in
 from weaklink.harness.report.markdown import as_block, as_code, as_text
 from weaklink.harness.report.notes import INVARIANTS, planted
@@ -46,6 +36,16 @@ from weaklink.harness.report.page import environment, proof, style
 from weaklink.harness.report.text import why_in_order
 from weaklink.harness.store import BRIEF, SHRUNK, decoded, write_json, write_whole
 from weaklink.harness.trail import Step, load_trail
+from weaklink.harness.wording import (
+    at_time,
+    bare,
+    clean,
+    describe,
+    several,
+    show_error,
+    visible,
+    within,
+)
 
 if TYPE_CHECKING:
     from jinja2 import Template
@@ -56,7 +56,6 @@ SHRINKING = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
 OPERATIONS, FAULTS, ERRORS, NOTES = 12, 8, 6, 8  # at most, of each
 BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node before it
 WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
-_SIGNS = {"ok": "✓", "fail": "✗", "info": "?"}
 _WHEN = re.compile(r"\b(?:at|from) (\d{1,7}(?:\.\d{1,9})? m?s)\b")
 
 
@@ -273,7 +272,7 @@ def _operations(
                 index=i,
                 process=call.invoke.process,
                 node=call.served_by,
-                key="" if call.invoke.key is UNSET else show_value(call.invoke.key),
+                key="" if call.invoke.key is UNSET else bare(call.invoke.key),
                 what=_in_full(call),
                 outcome=call.outcome,
                 when=within(call),
@@ -286,28 +285,14 @@ def _operations(
 
 
 def _at(position: Any) -> str:
-    return f"position {show_value(position)}"
+    return f"position {bare(position)}"
 
 
 def _in_full(call: Call) -> str:
-    """An operation in words; with its values, where the short words leave some out."""
-    short, done = describe(call), call.completion
-    if "…" not in short and not re.search(r"\+\d", short):
-        return short
-    is_asked = done is None or done.value is None or call.invoke.f == "multi"
-    value = call.invoke.value if is_asked or done is None else done.value
-    if call.invoke.f in ("txn", "multi") and isinstance(value, list | tuple):
-        parts = (part if isinstance(part, list | tuple) else [part] for part in value[:OPERATIONS])
-        said = "; ".join(
-            " ".join(show_value(v, 48) for v in part if v is not None) for part in parts
-        )
-    else:
-        asked = (
-            "" if call.invoke.value in (None, value) else f"{show_value(call.invoke.value, 80)} "
-        )
-        said = f"{asked}{'' if value == call.invoke.value else '→ '}{show_value(value, WIDE // 2)}"
-    error = "" if done is None or done.error is UNSET else f" {show_value(done.error, WIDE)}"
-    return f"{clean(call.invoke.f)} {said} {_SIGNS[call.outcome]}{error}"
+    """An operation with room for its values; with its whole error, too, if its label is cut."""
+    full = describe(call, WIDE // 2, OPERATIONS)
+    has_more = call.last.error is not UNSET and (full != describe(call) or full.endswith("..."))
+    return f"{full} {bare(call.last.error, WIDE)}" if has_more else full
 
 
 def _contradiction(
@@ -320,9 +305,7 @@ def _contradiction(
     if left := len({*anomaly.core, anomaly.at}) - len(core) + anomaly.more:
         lines.append(f"{left:,} more operations are part of the contradiction")
     seen = seen_in(anomaly, history)
-    lines += [
-        f"a client saw {op.f} {show_value(op.value, WIDE)} at {at_time(op.time)}" for op in seen
-    ]
+    lines += [f"a client saw {op.f} {bare(op.value, WIDE)} at {at_time(op.time)}" for op in seen]
     return (*lines, *(clean(note)[: 2 * WIDE] for note in anomaly.notes[:NOTES]))
 
 

@@ -13,11 +13,12 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.message_log import FILE as MESSAGES
 from weaklink.harness.outcome import capital
 from weaklink.harness.report import anomaly as picture, anomaly_page, spacetime, trail
-from weaklink.harness.report.labels import clean, describe, file_name, show_value, who, within
 from weaklink.harness.report.lanes import core_of, index_calls, observed
 from weaklink.harness.report.notes import INVARIANTS, Notes
 from weaklink.harness.report.page import Drawn, say_plainly
+from weaklink.harness.store import file_name
 from weaklink.harness.trail import load_trail
+from weaklink.harness.wording import bare, clean, describe, route, within
 
 ANOMALIES = "anomalies"  # the folder
 DRAWN = (".svg", ".png", ".html")  # what a report writes
@@ -98,7 +99,7 @@ def _invariant(
 
 
 def _in_words(call: Call, timed: bool) -> str:
-    return f"{describe(call)} ({who(call)}{f', {within(call)}' if timed else ''})"
+    return f"{describe(call)} ({route(call)}{f', {within(call)}' if timed else ''})"
 
 
 def _clear(folder: Path) -> None:
@@ -112,7 +113,7 @@ def _clear(folder: Path) -> None:
 
 def _title(checker: str, anomaly: Anomaly) -> str:
     words = anomaly.headline or say_plainly(checker, INVALID)
-    key = "" if anomaly.key is None else f" · key {show_value(anomaly.key)}"
+    key = "" if anomaly.key is None else f" · key {bare(anomaly.key)}"
     return capital(clean(words)) + key
 
 

@@ -13,8 +13,8 @@ from weaklink.harness.contracts.checker import Anomaly, Edge
 from weaklink.harness.history import Call
 from weaklink.harness.report.canvas import fit, width, wrap
 from weaklink.harness.report.colour import INK, RED, SOFT
-from weaklink.harness.report.labels import clean, describe, who
 from weaklink.harness.report.lanes import core_of
+from weaklink.harness.wording import clean, describe, route
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -220,7 +220,7 @@ def _crosses(a: Box, b: Box, c: Box, d: Box) -> bool:
 
 def _node_width(call: Call) -> float:
     first = width(describe(call), _SIZE, "bold")
-    return max(first, width(who(call), _SMALL) + _PLACE, 56.0) + 18
+    return max(first, width(route(call), _SMALL) + _PLACE, 56.0) + 18
 
 
 class Look(Struct, frozen=True):
@@ -257,7 +257,7 @@ def _node(axes: Axes, call: Call, spot: Box, look: Look, place: str) -> None:
     room = spot.w - 10
     text = fit(describe(call), room, _SIZE, "bold")
     axes.text(spot.x, spot.y - 7, text, size=_SIZE, weight="bold", **style)
-    below = " · ".join(filter(None, (who(call), clean(place))))
+    below = " · ".join(filter(None, (route(call), clean(place))))
     axes.text(spot.x, spot.y + 8, fit(below, room, _SMALL), size=_SMALL, color=SOFT, **style)
 
 

@@ -26,9 +26,9 @@ from weaklink.harness.causes import (
 )
 from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WORDS, EXIT_WRONG
 from weaklink.harness.nights import Kept
-from weaklink.harness.report.labels import clean, several
 from weaklink.harness.report.page import environment, style
 from weaklink.harness.store import ask_inside, write_whole
+from weaklink.harness.wording import clean, several
 
 NIGHTS = 14  # that stand side by side
 ROWS = 200  # of runs, that a browser lays out at first

@@ -14,7 +14,7 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.canvas import width
-from weaklink.harness.report.labels import READS, describe, show_value
+from weaklink.harness.wording import READS, bare, describe, route
 
 MAX_LANES, MAX_OPS, MAX_CORE = 11, 70, 12
 SIZE = 9.0  # points, of a bar's words
@@ -151,14 +151,8 @@ def lanes(
         important = any(call.invoke.index in core for call in calls)
         bars = _bars(calls, core, place, left, right)
         rows = max((bar.row for bar in bars if bar.text), default=-1) + 1
-        result.append(Lane(process, _label(process, calls), tuple(bars), rows, important))
+        result.append(Lane(process, route(*calls), tuple(bars), rows, important))
     return result
-
-
-def _label(process: int, calls: Sequence[Call]) -> str:
-    nodes = list(dict.fromkeys(node for call in calls if (node := call.served_by)))
-    several = ", ".join(nodes) if len(nodes) < 3 else f"{len(nodes)} nodes"
-    return f"process {process}" + (f" → {several}" if nodes else "")
 
 
 def _bars(
@@ -275,17 +269,17 @@ def words(op: Op) -> str:
     """ "changed /a", "expired", "moved to n2"."""
     if op.f == "session":
         to = f" to {op.node}" if op.value == "moved" and isinstance(op.node, str) else ""
-        return f"{show_value(op.value, 20)}{to}"
+        return f"{bare(op.value, 20)}{to}"
     if isinstance(op.value, (list, tuple)) and len(op.value) == 2:
-        return f"{show_value(op.value[0], 12)} {show_value(op.value[1])}"
-    return show_value(op.value)
+        return f"{bare(op.value[0], 12)} {bare(op.value[1])}"
+    return bare(op.value)
 
 
 def observed_counts(seen: Sequence[Op]) -> list[tuple[str, str]]:
     """The number of watch events and of ends of sessions, as rows for the top of the page; none
     where nothing was observed."""
     events = Counter(words(op).split(" ")[0] for op in seen if op.f != "session")
-    ends = Counter(show_value(op.value) for op in seen if op.f == "session")
+    ends = Counter(bare(op.value) for op in seen if op.f == "session")
     rows = (("watch events", events), ("sessions", ends))
     return [
         (name, ", ".join(f"{count:,} {what}" for what, count in sorted(counts.items())))

@@ -15,8 +15,8 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.outage import Outage, Stall, stalls
 from weaklink.harness.report.canvas import OUTCOME_WORDS, drawing, save
 from weaklink.harness.report.colour import OUTCOME_COLOURS
-from weaklink.harness.report.labels import clean, several
 from weaklink.harness.report.panels import label, panels
+from weaklink.harness.wording import clean, several
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -23,11 +23,11 @@ from weaklink.harness.outage import stalls
 from weaklink.harness.outcome import Judged, called, finding, headline
 from weaklink.harness.plan.model import Plan, hosts_in_words
 from weaklink.harness.report.colour import band_colour
-from weaklink.harness.report.labels import at_time, clean, show_value, visible
 from weaklink.harness.report.lanes import observed, observed_counts
 from weaklink.harness.report.notes import INVARIANTS, SAID, cause_in, follows, is_stopped, planted
 from weaklink.harness.report.panels import bands, events
 from weaklink.harness.store import BRIEF, write_whole
+from weaklink.harness.wording import at_time, bare, clean, several, visible
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -346,7 +346,7 @@ def _count(name: str, value: Any) -> str:
     """A count in words; a time ("moved_ms") as people write it: "moved 3.443 s"."""
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {show(value * MS)}"
-    return f"{name} {show_value(value, 60)}"
+    return f"{name} {bare(value, 60)}"
 
 
 def proof(counts: Mapping[str, Any]) -> str:
@@ -368,7 +368,7 @@ def _facts(plan: Plan, history: History) -> list[tuple[str, str]]:
     """The plan's settings, for the top of the page."""
     return [
         ("plan", plan.name),
-        ("system", f"{system_name(plan)}, {plan.nodes} node{'' if plan.nodes == 1 else 's'}"),
+        ("system", f"{system_name(plan)}, {several(plan.nodes, 'node')}"),
         *([("hosts", hosts_in_words(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(n.name for n in plan.nemesis)) or "none"),

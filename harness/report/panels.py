@@ -13,7 +13,7 @@ from weaklink.harness.fault_interval import Event, FaultInterval, faults_of
 from weaklink.harness.history import History
 from weaklink.harness.report.canvas import figure, fit, sheet, width
 from weaklink.harness.report.colour import FAINT, INK, SOFT, band_colour
-from weaklink.harness.report.labels import clean, show_value
+from weaklink.harness.wording import bare, clean
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -121,7 +121,7 @@ def events(history: History) -> list[Event]:
 
 
 def _shown(event: Event) -> Event:
-    shape = clean(event.shape) if event.state else show_value(event.shape, 40) * bool(event.shape)
+    shape = clean(event.shape) if event.state else bare(event.shape, 40) * bool(event.shape)
     return replace(event, f=clean(event.f), shape=shape, why=clean(event.why))
 
 

@@ -19,8 +19,8 @@ from weaklink.harness.history import Call
 from weaklink.harness.message_log import Sent, messages
 from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width
 from weaklink.harness.report.colour import INK, OUTCOME_COLOURS, RED, SOFT, band_colour
-from weaklink.harness.report.labels import at_time, clean, describe, show_value
 from weaklink.harness.report.lanes import core_of
+from weaklink.harness.wording import at_time, bare, clean, describe
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -132,7 +132,7 @@ def _subjects(core: Sequence[Call], key: Any) -> tuple[str, set[Any]]:
     lists = [value for value in values if isinstance(value, list | tuple)]
     keys += [part[1] for parts in lists for part in parts if isinstance(part, list) and part[1:]]
     subjects = set(_leaves(keys or values if key is None else key))
-    named = ", ".join(sorted(map(show_value, subjects)))
+    named = ", ".join(sorted(map(bare, subjects)))
     return f"those between nodes about {'key ' if keys else ''}{named}", subjects
 
 
@@ -235,7 +235,7 @@ class _Picture:
             self._cross(x, 32)
             self._text(x + 8, 32, "lost", 8, color=SOFT)
         for name, x in self.x.items():
-            words = f"process {name[1:]}" if _is_client(name) else show_value(name)
+            words = f"process {name[1:]}" if _is_client(name) else bare(name)
             size = 8.5 if width(words, 8.5, "bold") < self.each - 4 else 7
             self._text(x, HEAD - 12, words, size, weight="bold", ha="center")
             self.axes.plot([x, x], [HEAD - 4, self.bottom], color=SOFT, lw=0.8, zorder=1)
@@ -313,8 +313,8 @@ def _words(sent: Sent, room: float) -> str:
     """A body's type and what else it says, without its ids: "cas key 5 from 2 to 3", or without the
     fields' names where there is no room."""
     body = sent.message.body
-    kind = show_value(body.get("type"))
-    fields = [(name, show_value(value, 20)) for name, value in body.items() if name not in IDS]
+    kind = bare(body.get("type"))
+    fields = [(name, bare(value, 20)) for name, value in body.items() if name not in IDS]
     named = [value if name == kind else f"{clean(name)} {value}" for name, value in fields]
     words = " ".join([kind, *named])
     return words if width(words, 7) <= room else " ".join([kind, *(v for _, v in fields)])[:40]

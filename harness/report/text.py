@@ -12,8 +12,8 @@ from weaklink.harness.contracts.checker import Anomaly, Fold
 from weaklink.harness.history import Call
 from weaklink.harness.op import INFO, OK
 from weaklink.harness.report.graph import KINDS, OF_VALUES
-from weaklink.harness.report.labels import clean, describe, show_value, who, within
 from weaklink.harness.report.lanes import end_of
+from weaklink.harness.wording import bare, clean, describe, listed, route, within
 
 MOST = 20  # operations; of more, those that were called last
 MOST_STARTS = 6  # states that a core may begin in, which are named
@@ -81,10 +81,7 @@ def beginning(starts: Sequence[str]) -> str:
         return ""
     if ANY in starts or len(starts) > MOST_STARTS:
         return ", whatever there was before"
-    *others, last = starts
-    return (
-        f", beginning with {', '.join(others)} or {last}" if others else f", beginning with {last}"
-    )
+    return f", beginning with {listed(starts, 'or')}"
 
 
 def _rows(anomaly: Anomaly, core: list[int], calls: Mapping[int, Call], timed: bool) -> list[Row]:
@@ -104,11 +101,10 @@ def _rows(anomaly: Anomaly, core: list[int], calls: Mapping[int, Call], timed: b
         tip = "|" if ends[i] is not None else ">"
         bar = " " * start + "|" + line * max(end - start - 1, 1) + tip
         key = calls[i].invoke.key
-        of = f"key {show_value(key)}: " if has_keys and key is not UNSET else ""
+        of = f"key {bare(key)}: " if has_keys and key is not UNSET else ""
         operation = _plain(of + describe(calls[i]))
-        rows.append(
-            Row(number, _plain(who(calls[i])), operation, bar, _remark(anomaly, i, calls[i], timed))
-        )
+        remark = _remark(anomaly, i, calls[i], timed)
+        rows.append(Row(number, _plain(route(calls[i])), operation, bar, remark))
     return rows
 
 
@@ -198,4 +194,4 @@ def _whole(value: Any) -> Any:
             return value
     except (TypeError, ValueError):
         pass
-    return show_value(value, 200)
+    return bare(value, 200)

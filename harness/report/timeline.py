@@ -13,7 +13,6 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.op import Process
 from weaklink.harness.report.canvas import OUTCOME_WORDS, drawing, save
 from weaklink.harness.report.colour import OUTCOME_COLOURS, RED
-from weaklink.harness.report.labels import at_time, several
 from weaklink.harness.report.lanes import (
     EVENT,
     MARK_COLOURS,
@@ -25,6 +24,7 @@ from weaklink.harness.report.lanes import (
     observed,
 )
 from weaklink.harness.report.panels import WIDTH, panels
+from weaklink.harness.wording import at_time, several
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -10,8 +10,8 @@ from weaklink.harness.clock import Nanos
 from weaklink.harness.fault_interval import FaultInterval, faults_of
 from weaklink.harness.report.canvas import drawing, figure, fit, save, sheet, width, wrap
 from weaklink.harness.report.colour import FAINT, INK, RED, SOFT, band_colour
-from weaklink.harness.report.labels import at_time, clean
 from weaklink.harness.trail import Step
+from weaklink.harness.wording import at_time, clean
 
 WIDTH, MARGIN, LEFT = 1008.0, 22.0, 112.0
 LANE, LANES = 44.0, 330.0  # the most for one node, and for all

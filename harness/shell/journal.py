@@ -13,6 +13,7 @@ from weaklink.harness.contracts.nemesis import View
 from weaklink.harness.contracts.protocol import NodeId
 from weaklink.harness.op import INFO, OK, Op
 from weaklink.harness.shell.dialect import Dialect
+from weaklink.harness.wording import cut
 
 HINDERED = ("timeout", "unavailable", "connection-lost", "not-leader")  # errors with a reason
 WIDTH = 60  # of a command or an answer in the table
@@ -103,20 +104,10 @@ class Journal:
         if not self.entries:
             return "nothing was asked yet"
         rows = [("time", "node", "command", "answer", "at")]
-        rows += [
-            (f"{e.time / SECOND:.1f} s", e.node, short(e.typed) or "*", short(e.answer), e.place)
-            for e in sorted(self.entries, key=lambda entry: entry.time)
-        ]
+        for e in sorted(self.entries, key=lambda entry: entry.time):
+            typed, answer = cut(e.typed, WIDTH) or "*", cut(e.answer, WIDTH)
+            rows.append((f"{e.time / SECOND:.1f} s", e.node, typed, answer, e.place))
         return columns(rows)
-
-
-def short(text: str) -> str:
-    """The beginning of a long text.
-
-    >>> short("x" * 100)[-3:], len(short("x" * 100))
-    ('...', 60)
-    """
-    return text if len(text) <= WIDTH else text[: WIDTH - 3] + "..."
 
 
 def columns(rows: Sequence[tuple[str, ...]]) -> str:

@@ -14,6 +14,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.error import UserError, nearest
 from weaklink.harness.op import INFO, OK, Op
 from weaklink.harness.shell.dialect import Request, Touch, Usage
+from weaklink.harness.wording import cut
 
 # Words in capitals are what is typed: KEY is the operation's key, all others are its value.
 KNOWN = (
@@ -123,8 +124,8 @@ class Operations:
         ):
             pairs = [(row[0], row[-1]) for row in state]
         else:
-            return _cut(_shown(state))
-        return _cut(" ".join(f"{self._name(key)}={_shown(value)}" for key, value in pairs))
+            return cut(_shown(state), WIDTH)
+        return cut(" ".join(f"{self._name(key)}={_shown(it)}" for key, it in pairs), WIDTH)
 
     def _name(self, key: Any) -> str:
         """A key as it was typed: databases have a letter before it."""
@@ -214,10 +215,6 @@ def _read(kept: Any) -> Any:
     if isinstance(kept, list):
         return [_read(value) for value in kept]
     return value_of(kept.encode()) if isinstance(kept, str) else kept
-
-
-def _cut(text: str) -> str:
-    return text if len(text) <= WIDTH else text[: WIDTH - 3] + "..."
 
 
 def _failure(asked: Op, done: Op) -> str:

@@ -31,6 +31,7 @@ from weaklink.harness.plan.model import Plan
 from weaklink.harness.rng import stream
 from weaklink.harness.sim.options import Options
 from weaklink.harness.store import CHOICES
+from weaklink.harness.wording import few
 from weaklink.harness.world.apart import Apart
 from weaklink.harness.world.beside import Beside
 from weaklink.harness.world.disk import Disk
@@ -97,9 +98,8 @@ class WorldDriver:
         if apart.has_compiled:
             notes.append(COMPILED)
         if written:
-            more = f" and {len(written) - NAMED} more" * (len(written) > NAMED)
             what = "written outside {data}, where no fault reaches it, and gone in the next run"
-            notes.append(f"{what}: {', '.join(written[:NAMED])}{more}")
+            notes.append(f"{what}: {few(written, NAMED)}")
         figures = {"turns": world.turns, "trace_hash": world.fingerprint()}
         return msgspec.structs.replace(ending, figures={**ending.figures, **figures}, notes=notes)
 

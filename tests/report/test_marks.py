@@ -14,7 +14,6 @@ from weaklink.harness.history import Call, History
 from weaklink.harness.op import INVOKE, OK, Op, seen
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.report import anomaly as picture, panels, timeline
-from weaklink.harness.report.labels import describe
 from weaklink.harness.report.lanes import (
     EVENT,
     SESSION,
@@ -27,6 +26,7 @@ from weaklink.harness.report.lanes import (
     words,
 )
 from weaklink.harness.report.page import _facts
+from weaklink.harness.wording import describe
 
 
 def call(process: int, start: int, end: int, session: str) -> Call:

@@ -17,8 +17,9 @@ from weaklink.harness.op import FAIL, INFO, fail, info, invoke, ok
 from weaklink.harness.report import anomaly as picture, graph, latency, timeline
 from weaklink.harness.report.anomaly import window
 from weaklink.harness.report.canvas import fit, scale, width, wrap
-from weaklink.harness.report.labels import describe, file_name, show_value
 from weaklink.harness.report.lanes import MAX_CORE, MAX_LANES, choose, core_of, index_calls, lanes
+from weaklink.harness.store import file_name
+from weaklink.harness.wording import bare, describe, show_error
 
 
 def said(path: Path) -> str:
@@ -52,11 +53,11 @@ def test_transactions_in_words_by_their_parts() -> None:
         describe(Call(asked, ok(asked, [["append", "x", 3], ["r", "y", [1, 2]]]))),
         describe(Call(asked, info(asked, "timeout"))),
         describe(Call(asked, fail(asked, "aborted"))),
-        describe(Call(long, ok(long, [["r", "y", [1, 2, 3, 4]]] * 4))),
+        describe(Call(long, ok(long, [["r", "y", [*range(30)]]] * 4))),
     ]
     assert told == [
         "append x 3, r y [1, 2] ✓", "append x 3, r y ?", "append x 3, r y ✗ aborted",
-        "r y [… 2, 3, 4], r y [… 2, 3, 4], r y [… 2, 3, 4], +1 ✓",
+        "r y [..., 27, 28, 29] (30), " * 2 + "r y [..., 27, 28, 29] (30) and 1 more ✓",
     ]  # fmt: skip
 
 
@@ -68,8 +69,8 @@ def test_file_names_are_plain_and_stay_in_their_folder(text: str) -> None:
 
 
 def test_long_values_are_cut() -> None:
-    assert show_value("x" * 100, 10) == "xxxxxxxxx…"
-    assert show_value("x" * 100 + "new", 20) == "…" + "x" * 16 + "new"
+    assert show_error("x" * 100 + "new", 10) == "xxxxxxx..."
+    assert bare("x" * 100 + "new", 20) == "..." + "x" * 14 + "new"
     assert fit("a long text", width("a lon…", 9), 9) == "a lon…"
     assert wrap("one two three", width("one two", 9), 9) == ["one two", "three"]
 

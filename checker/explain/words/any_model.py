@@ -8,7 +8,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.explain.core import MOST_NAMED, Core, Explanation, real_time_edges
 from weaklink.checker.explain.words import (
@@ -24,6 +23,7 @@ from weaklink.checker.explain.words.phrases import Case, say
 from weaklink.checker.model import READS, UNKNOWN, Model, same, tag, unseen
 from weaklink.checker.models.lock import FencedLock, fence
 from weaklink.checker.models.register import is_pair
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 
@@ -49,8 +49,8 @@ def headline(case: Case) -> str:
         said = locks_and_ids.headline(case)
     elif case.name == "versioned-register":
         said = versions.headline(case)
-    f, came = case.history.ops[case.wrong.at].f, say(case.history, case.wrong).came.rstrip(",")
-    what = wording.an(NOUNS.get(f, f)) + (f" through {case.node()}" if case.node() else "")
+    f, came = case.history.ops[case.wrong.at].f, str(say(case.history, case.wrong).came).rstrip(",")
+    what = phrases.an(NOUNS.get(f, f)) + (f" through {case.node()}" if case.node() else "")
     return said or f"{what} {came}, though no order of the operations allows it"
 
 
@@ -97,7 +97,7 @@ def _only(model: Model, states: Sequence[Any], last: Task) -> str:
     """What the object could have been instead."""
     if not 0 < len(states) <= MOST_STATES or _follows(model, states, last):
         return NO_ORDER  # if it follows, then not together with all the others
-    shown = phrases.listed([model.show(state) for state in states], "or")
+    shown = wording.listed([model.show(state) for state in states], "or")
     return f", when the {model.noun} could only have been {shown}"
 
 

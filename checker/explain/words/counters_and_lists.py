@@ -6,13 +6,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact.append_only import DOUBLED, LATE, PARTED, Violation
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
 from weaklink.checker.model import same
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 
@@ -21,7 +21,7 @@ def headline(case: Case, least: int, most: int) -> str | None:
     """What happened to a counter that should have been from `least` to `most`."""
     tasks, wrong = case.tasks, case.wrong
     number = wrong.result or 0
-    did = f"{case.node() or wording.an(wrong.f)} returned {number}"
+    did = f"{case.node() or phrases.an(wrong.f)} returned {number}"
     told = [t for t in tasks if t.ret < wrong.ret and type(t.result) is int]
     twins = (t for t in told if t.f == wrong.f == "increment" and t.value and wrong.value)
     if any(t.result == number for t in twins):

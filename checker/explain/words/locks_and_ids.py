@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact.unique_ids import Twice
 from weaklink.checker.explain.core import Explanation, explanation_of
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case
 from weaklink.checker.models.lock import fence
+from weaklink.harness import wording
 from weaklink.harness.history import History
 
 MUTEXES = ("mutex", "owner-mutex", "reentrant-mutex")

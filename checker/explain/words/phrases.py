@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.explain.core import Explanation
 from weaklink.checker.model import READS, Model, freeze, same
+from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL
@@ -55,7 +55,7 @@ def after(history: History, late: Task, early: Task) -> str:
     """Say that one operation came after another had been answered, as a stale read does: "read by
     process 3 returned 4 at 9 ms, 2 ms after write 7 by process 1 had been acknowledged"."""
     second, first = say(history, late), say(history, early)
-    if second.came == wording.UNANSWERED:
+    if _call(history, late.at).is_unsure:
         return f"{second} was called after {had(first)}"
     gap = "after"
     if second.returned is not None and first.returned is not None:
@@ -66,7 +66,7 @@ def after(history: History, late: Task, early: Task) -> str:
 
 def had(phrase: wording.Phrase) -> str:
     """Say what had come of an operation: "write 7 by process 1 had been acknowledged"."""
-    came = phrase.came
+    came = str(phrase.came)
     if came.startswith("was "):
         came = "been " + came[4:].partition(",")[0]
     return f"{'a ' * phrase.what.startswith(tuple(READS))}{phrase} had {came}"
@@ -88,13 +88,9 @@ def shown_by(history: History, last: Task, named: Iterable[Task | None]) -> str:
     return "" if is_named else f", as {say(history, last).whole} shows"
 
 
-def listed(texts: Sequence[str], word: str) -> str:
-    """Several things in a row.
-
-    >>> listed(["1"], "or"), listed(["1", "2", "3"], "and")
-    ('1', '1, 2 and 3')
-    """
-    return texts[0] if len(texts) == 1 else f"{', '.join(texts[:-1])} {word} {texts[-1]}"
+def an(noun: str) -> str:
+    """A noun with its article."""
+    return f"{'an' if noun[:1] in 'aeiou' else 'a'} {noun}"
 
 
 def nobody(history: History, at: int, value: Any, done: str) -> str:

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact.lifetimes import EMPTY, PHANTOM, TWICE, Pair, Violation
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time, real_time_edges
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
 from weaklink.checker.model import UNKNOWN, same
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 
@@ -77,7 +77,7 @@ def _tell_order(history: History, violation: Violation) -> str:
     values, f = [wording.value(pair.put.value) for pair in lives], lives[0].put.f
     if first is None or (violation.kind != EMPTY and f == "push" and len(lives) != 2):
         return (
-            f"no order of the pushes and pops of {phrases.listed(values, 'and')} is that of a "
+            f"no order of the pushes and pops of {wording.listed(values, 'and')} is that of a "
             "stack: at each moment one of them was inside, so one of them had to be pushed first "
             "and popped last, and none can be"
         )
@@ -97,7 +97,7 @@ def _tell_order(history: History, violation: Violation) -> str:
 def _inside(values: Sequence[str]) -> str:
     if len(values) == 1:
         return f"{values[0]} was inside all the time"
-    return f"at each moment one of {phrases.listed(values, 'and')} was inside"
+    return f"at each moment one of {wording.listed(values, 'and')} was inside"
 
 
 def _forced(violation: Violation) -> list[Edge]:

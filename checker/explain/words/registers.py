@@ -7,7 +7,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import CAS, READ, REFUSED, WRITE, Task
 from weaklink.checker.encode.values import Values
 from weaklink.checker.exact import unique_values
@@ -16,6 +15,7 @@ from weaklink.checker.explain.core import CHAINED, Explanation, real_time
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
 from weaklink.checker.model import READS, UNKNOWN, Model, freeze, same
+from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History

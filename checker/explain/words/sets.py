@@ -7,7 +7,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact.sets import DOUBLED, LATE, LOST, PARTED, Violation
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time_edges
@@ -15,6 +14,7 @@ from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
 from weaklink.checker.model import READS, freeze, tag
 from weaklink.checker.models.queue import elements
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL

@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker import wording
 from weaklink.checker.decide.rounds import Reached
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.explain.words.phrases import say_at
+from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.history import History
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from weaklink.checker import wording
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.versioned import MISTOLD, PARTED, REFUSED, Violation
@@ -11,6 +10,7 @@ from weaklink.checker.explain.words import counters_and_lists, phrases
 from weaklink.checker.explain.words.phrases import Case, say
 from weaklink.checker.model import READS
 from weaklink.checker.models.register import version_in
+from weaklink.harness import wording
 from weaklink.harness.history import History
 
 

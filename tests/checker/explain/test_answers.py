@@ -35,9 +35,9 @@ from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.readers.foreign import load
 from weaklink.harness.report.graph import KINDS
-from weaklink.harness.report.labels import describe, who
 from weaklink.harness.report.lanes import index_calls
 from weaklink.harness.report.text import _plain, lines
+from weaklink.harness.wording import describe, route
 
 FREE = "its answer does not matter"
 
@@ -113,7 +113,7 @@ def rows(one: Told) -> dict[int, str]:
     calls = index_calls(one.history)
     found = dict(zip(sorted(one.anomaly.core)[-len(printed) :], printed, strict=True))
     for i, row in found.items():
-        assert _plain(who(calls[i])) in row and _plain(describe(calls[i])) in row
+        assert _plain(route(calls[i])) in row and _plain(describe(calls[i])) in row
     return found
 
 

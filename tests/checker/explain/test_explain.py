@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tests.seeds import Seeds
 from weaklink import MODELS, UNKNOWN, CasRegister, KvAppend, Mutex, check
-from weaklink.checker import wording
+from weaklink.harness import wording
 from weaklink.harness.contracts.checker import INVALID, Anomaly
 from weaklink.harness.fault_interval import reigns
 from weaklink.harness.history import History
