@@ -47,7 +47,7 @@ from weaklink.checker.decide.rounds import Rounds
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import FOREVER, Task, columns
 from weaklink.checker.exact import append_only
-from weaklink.checker.exact.append_only import Chain, Violation
+from weaklink.checker.exact.append_only import Chain
 from weaklink.checker.explain.core import Explanation, real_time
 from weaklink.checker.explain.explain import anomaly_of, explain
 from weaklink.checker.explain.words import counters_and_lists, phrases
@@ -147,7 +147,7 @@ class _Key:
         if append_only.is_fit(model, tasks):
             end = yield from append_only.first_violation(model, tasks, allowed)
             return verdict_of(columns(tasks), end, "growing")
-        if self.chain and append_only.ordered(self.chain, FOREVER - 1, allowed) is None:
+        if self.chain and append_only.ordered(self.chain, allowed) is None:
             return KeyVerdict(True, "positions")
         return (yield from decide(Recent(model, allowed), telling(model, tasks), meter))
 
@@ -173,7 +173,7 @@ class _Key:
 
     def _too_many_versions(self, verdict: KeyVerdict, allowed: int, budget: Budget) -> Anomaly:
         limit = f"{_versions(allowed)} {'is' if allowed == 1 else 'are'} allowed"
-        late = append_only.ordered(self.chain, FOREVER - 1, allowed) if self.chain else None
+        late = append_only.ordered(self.chain, allowed) if self.chain else None
         if self.chain is None or late is None:
             tasks = telling(self._model, self._tasks)
             anomaly = self._explained(Recent(self._model, allowed), tasks, verdict, budget)
@@ -223,7 +223,7 @@ def _chain(model: Model, tasks: Tasks, history: History) -> Chain | None:
     """The order of a key's versions where it is known."""
     if append_only.is_fit(model, tasks):
         chain = append_only.chain(model, tasks)
-        return None if isinstance(chain, Violation) else chain
+        return chain if isinstance(chain, Chain) else None
     return by_position(model, tasks, history)
 
 

@@ -23,46 +23,55 @@ This is exact: 1 to 3 are forced, and where 4 holds the places are an order that
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from msgspec import Struct
 
 from weaklink.checker.encode.tasks import FOREVER, Task
-from weaklink.checker.exact.prefixes import ALL, First, first_wrong
+from weaklink.checker.exact.prefixes import ALL, Contradiction, First, first_wrong, is_unique
 from weaklink.checker.model import UNKNOWN, Model, tag
 from weaklink.checker.models.number import Counter
 from weaklink.checker.models.queue import AppendList
 
-PHANTOM = "phantom"
-PARTED = "lists that part"
-DOUBLED = "done twice"
+PHANTOM = "phantom"  # the task saw a value that nobody can have made
+PARTED = "lists that part"  # two reads
+DOUBLED = "done twice"  # two tasks that made one value, or a read that has it twice and its append
+# The first task comes after the second in the chain, but returned before that was called. If both
+# are reads, a third is the change between them.
 LATE = "out of order"
 
 
-class Violation(Struct, frozen=True):
-    """Why there is no order. For LATE the first of `tasks` comes after the second in the chain, but
-    returned before that was called; a third is the change between two reads. For PHANTOM the first
-    saw what nobody can have done: `value`. For PARTED and DOUBLED the two do not fit together."""
-
-    kind: str
-    tasks: tuple[Task, ...]
-    value: Any = None
-
-
 class Chain(Struct):
-    """The places from 1 up: who changes to each, and who saw each (0: the initial state)."""
+    """By place, who changed to it and who saw it. The initial state is at place `first`."""
 
     writers: dict[int, Task]
     readers: dict[int, list[Task]]
+    first: int = 0
+
+    def top(self) -> int:
+        """The highest place."""
+        return max([self.first, *self.writers, *self.readers])
+
+    def highest(self) -> Task:
+        """An operation at the highest place."""
+        top = self.top()
+        return self.writers.get(top) or self.readers[top][0]
+
+    def bounds(self) -> dict[int, int]:
+        """For each place above the first, the rank by which it had been reached at the latest."""
+        bounds, bound = {}, FOREVER
+        for place in range(self.top(), self.first, -1):
+            written = self.writers[place].ret if place in self.writers else FOREVER
+            seen = [task.ret for task in self.readers.get(place, ())]
+            bound = bounds[place] = min(bound, written, *seen)
+        return bounds
 
 
 def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     """Whether these tasks are of a key that only grows, as this file means it."""
     if type(model) is AppendList:
-        elements = [tag(task.value) for task in tasks if task.f == "append"]
         answers = {type(t.result) for t in tasks if t.f == "read" and t.must}
         are_lists = answers <= {tuple, type(None)}  # (a map is a tuple of another type)
-        return are_lists and len(set(elements)) == len(elements)
+        return are_lists and is_unique(tasks, "append")
     if type(model) is not Counter:
         return False
     one = all(type(t.value) is int and t.value == 1 for t in tasks if t.f == "increment")
@@ -81,156 +90,93 @@ def first_violation(model: Model, tasks: Sequence[Task], slack: int = 0) -> Firs
     return first_wrong(lambda end: violation(model, tasks, end, slack), tasks)
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int, slack: int = 0) -> Violation | None:
+def violation(
+    model: Model, tasks: Sequence[Task], end: int, slack: int = 0
+) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, or None. What returned later may not have
     happened, and if it did, then with the same answer."""
     laid = chain(model, tasks, end)
-    return laid if isinstance(laid, Violation) else ordered(laid, end, slack)
+    return ordered(laid, slack) if isinstance(laid, Chain) else laid
 
 
-def chain(model: Model, tasks: Sequence[Task], end: int = ALL) -> Chain | Violation:
+def chain(model: Model, tasks: Sequence[Task], end: int = ALL) -> Chain | Contradiction:
     """The places of a key that only grows, or why there are none."""
     known = [task for task in tasks if task.call <= end]
     return _list(known, end) if type(model) is AppendList else _number(known, end)
 
 
-def _is_sure(task: Task, end: int) -> bool:
-    return task.ret <= end
-
-
-def _list(known: Sequence[Task], end: int) -> Chain | Violation:
-    answered = [t for t in known if t.f == "read" and _is_sure(t, end)]
-    reads = [(tuple(map(tag, read.result or ())), read) for read in answered]
-    longest, who = max(reads, key=lambda read: len(read[0]), default=((), None))
-    appends = {tag(t.value): t for t in known if t.f == "append"}
+def _list(known: Sequence[Task], end: int) -> Chain | Contradiction:
+    unseen = {tag(t.value): t for t in known if t.f == "append"}
+    reads = [t for t in known if t.f == "read" and t.ret <= end]
+    reads.sort(key=lambda read: -len(read.result or ()))
+    longest = tuple(map(tag, reads[0].result or ())) if reads else ()
     readers: dict[int, list[Task]] = {}
-    for seen, task in sorted(reads, key=lambda read: -len(read[0])):
+    for read in reads:
+        seen = tuple(map(tag, read.result or ()))
         if longest[: len(seen)] != seen:
-            assert who is not None
-            return Violation(PARTED, (who, task))
-        readers.setdefault(len(seen), []).append(task)
-    writers: dict[int, Task] = {}
-    placed: set[int] = set()
-    for place, element in enumerate(longest, 1):
-        task_ = appends.get(element)
-        assert who is not None
-        if task_ is None:
-            return Violation(PHANTOM, (who,), who.result[place - 1])
-        if task_.at in placed:
-            return Violation(DOUBLED, (who, task_), task_.value)
-        placed.add(task_.at)
-        writers[place] = task_
-    last = [t for t in appends.values() if _is_sure(t, end) and t.at not in placed]
-    writers.update(enumerate(sorted(last, key=lambda t: t.ret), len(longest) + 1))
-    return Chain(writers, readers)
-
-
-def _number(known: Sequence[Task], end: int) -> Chain | Violation:
-    sure, unsure = _Numbers(), _Numbers()
-    for task in known:
-        (sure if _is_sure(task, end) else unsure).take(task)
-    if sure.wrong is not None:
-        return sure.wrong
-    spare = iter(sorted(unsure.spare, key=lambda t: t.call))
-    left = len(unsure.spare)
-    bounds, bound = {}, FOREVER  # by place: nothing below it may be called later than this
-    if sure.top > len(sure.writers) + len(unsure.writers) + left:
-        return Violation(PHANTOM, (sure.highest(),), sure.top)
-    for place in range(sure.top, 0, -1):
-        bound = min([bound, *(t.ret for t in sure.readers.get(place, ()))])
-        bounds[place] = bound
-        if place in sure.writers:
-            bound = min(bound, sure.writers[place].ret)
-    for place in range(1, sure.top + 1):
-        if place in sure.writers:
-            continue
-        later = unsure.writers.get(place)  # it will be answered so
-        if later is None or later.call > bounds[place]:
-            later = next(spare, None)
-        if later is None:
-            return Violation(PHANTOM, (sure.highest(),), sure.top)
-        sure.writers[place] = later
-    return Chain(sure.writers, sure.readers)
-
-
-class _Numbers:
-    """A counter's tasks by the number that they were answered."""
-
-    def __init__(self) -> None:
-        self.writers: dict[int, Task] = {}
-        self.readers: dict[int, list[Task]] = {}
-        self.spare: list[Task] = []  # increments without an answer
-        self.top = 0
-        self.wrong: Violation | None = None
-
-    def take(self, task: Task) -> None:
-        """Sort one in; tasks come by call, so the first of a number was called first."""
-        if task.result is UNKNOWN:
-            self.spare += [task] if task.f == "increment" else []
-            return
-        place = 0 if task.result is None else task.result
-        if place < (task.f == "increment"):
-            self.wrong = self.wrong or Violation(PHANTOM, (task,), place)
-        elif task.f == "read":
-            self.readers.setdefault(place, []).append(task)
-        elif place in self.writers:
-            self.wrong = self.wrong or Violation(DOUBLED, (self.writers[place], task), place)
+            return Contradiction(PARTED, (reads[0], read))
+        readers.setdefault(len(seen), []).append(read)
+    appends: list[Task] = []
+    for i, element in enumerate(longest):
+        if element in unseen:
+            appends.append(unseen.pop(element))
+        elif (earlier := longest.index(element)) < i:
+            return Contradiction(DOUBLED, (reads[0], appends[earlier]), appends[earlier].value)
         else:
-            self.writers[place] = task
-        self.top = max(self.top, place)
-
-    def highest(self) -> Task:
-        """The operation that was told the highest number."""
-        return self.writers.get(self.top) or self.readers[self.top][0]
+            return Contradiction(PHANTOM, (reads[0],), reads[0].result[i])
+    appends += sorted((t for t in unseen.values() if t.ret <= end), key=lambda t: t.ret)
+    return Chain(dict(enumerate(appends, 1)), readers)
 
 
-def ordered(chain: Chain, end: int, slack: int = 0) -> Violation | None:
+def _number(known: Sequence[Task], end: int) -> Chain | Contradiction:
+    laid = Chain({}, {})
+    for task in known:
+        if task.ret > end or task.result is UNKNOWN:
+            continue
+        place = task.result or 0
+        if place < (task.f == "increment"):
+            return Contradiction(PHANTOM, (task,), place)
+        if task.f == "read":
+            laid.readers.setdefault(place, []).append(task)
+        elif (first := laid.writers.setdefault(place, task)) is not task:
+            return Contradiction(DOUBLED, (first, task), place)
+    unsure = [task for task in known if task.f == "increment" and task.ret > end]
+    return laid if _fill(laid, unsure) else Contradiction(PHANTOM, (laid.highest(),), laid.top())
+
+
+def _fill(chain: Chain, unsure: Sequence[Task]) -> bool:
+    """Give each free place one of the increments that had not returned; false if they are too few.
+    One that will be answered later can have no other place than that answer."""
+    if chain.top() > len(chain.writers) + len(unsure):
+        return False
+    answered = {task.result: task for task in reversed(unsure)}
+    spare = (task for task in unsure if task.result is UNKNOWN)
+    for place, bound in reversed(chain.bounds().items()):
+        if place not in chain.writers:
+            task = answered.get(place)
+            task = task if task and task.call <= bound else next(spare, None)
+            if task is None:
+                return False
+            chain.writers[place] = task
+    return True
+
+
+def ordered(chain: Chain, slack: int = 0) -> Contradiction | None:
     """Part 4: go up, with the latest call so far. With `slack` a read's call bounds only what comes
     so many places later, since it may have seen less than there was."""
-    climb = _Climb(chain, end)
-    for place in range(max([*chain.writers, *chain.readers], default=0) + 1):
-        writer = chain.writers.get(place)
-        if writer is not None:
-            climb.check([writer])
-            climb.leave([writer], place)
-        here = chain.readers.get(place, [])
-        climb.check(here)
-        climb.leave([t for t in here if not slack or t.f != "read"], place)
-        if slack:
-            before = place - slack
-            climb.leave([t for t in chain.readers.get(before, []) if t.f == "read"], before)
-        if climb.wrong is not None:
-            return climb.wrong
+    low: Task | None = None  # of all that lies below, the one that was called last
+    change: Task | None = None  # the one that came after it, if it is a read
+    for place in range(chain.first, chain.top() + 1):
+        writer = [chain.writers[place]] if place in chain.writers else []
+        readers = chain.readers.get(place, [])
+        passed = [task for task in readers if task.f != "read"]
+        passed += [task for task in chain.readers.get(place - slack, ()) if task.f == "read"]
+        for above, below in ((writer, writer), (readers, passed)):
+            for task in above:
+                if low and task.ret < low.call:
+                    between = (change,) if change and task.f == low.f == "read" else ()
+                    return Contradiction(LATE, (task, low, *between))
+            for task in below:
+                if low is None or task.call > low.call:
+                    low, change = task, chain.writers.get(place - slack + 1)
     return None
-
-
-class _Climb:
-    """The way up: the latest call of what lies below, and the first that returned before it."""
-
-    def __init__(self, chain: Chain, end: int) -> None:
-        self._chain = chain
-        self._end = end
-        self._latest: tuple[int, int, Task] | None = None  # its call, its place, the task
-        self.wrong: Violation | None = None
-
-    def check(self, tasks: Sequence[Task]) -> None:
-        """Note a violation if one of these tasks returned before something below it was called."""
-        if self._latest is None or self.wrong is not None:
-            return
-        call, place, low = self._latest
-        for task in tasks:
-            if task.ret <= self._end and task.ret < call:
-                self.wrong = Violation(LATE, (task, low, *_between(self._chain, place, low, task)))
-                return
-
-    def leave(self, tasks: Sequence[Task], place: int) -> None:
-        """Count these tasks among those that lie below from here on."""
-        for task in tasks:
-            if self._latest is None or task.call > self._latest[0]:
-                self._latest = (task.call, place, task)
-
-
-def _between(chain: Chain, place: int, low: Task, high: Task) -> tuple[Task, ...]:
-    """The change that came after a read, where another read saw it."""
-    after = chain.writers.get(place + 1)
-    return (after,) if low.f == high.f == "read" and after is not None else ()

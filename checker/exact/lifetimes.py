@@ -21,138 +21,96 @@ Every value has a life that ends, in the order that is looked for and here:
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from weaklink.checker.encode.tasks import FOREVER, Task, columns
+from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.model import UNKNOWN, tag
 
-NEVER = FOREVER
+END = FOREVER - 2  # after all events
+NOBODY = Task("", None, None, FOREVER, FOREVER, -1)  # stands for an operation that there is not
+
+ORDER = "out of order"
+EMPTY = "not empty"
 
 
-class Life(NamedTuple):
-    """One value's life in ranks, as above; `value` is its number."""
+class Item(Struct, eq=False, gc=False):
+    """The operations of one value, which is the `number`-th to appear: its `put`, the `take` of it
+    that returned first, and the one that returned second (`again`). `soonest` is the first call of
+    all its takes."""
 
-    value: int
+    number: int
+    put: Task = NOBODY
+    take: Task = NOBODY
+    again: Task = NOBODY
+    soonest: int = FOREVER
+
+
+class Life(Struct, frozen=True, gc=False):
+    """One value's life in ranks, as above."""
+
+    item: Item
     put: int
     inside: int
     leaving: int
     out: int
 
 
-class Empty(NamedTuple):
-    """A take that found nothing: its place among the tasks, call and return."""
+class Clash(NamedTuple):
+    """Lives that have no order: by themselves (ORDER), or beside the take that found nothing which
+    is in `empties` (EMPTY)."""
 
-    place: int
-    call: int
-    ret: int
-
-
-class Box(NamedTuple):
-    """The tasks of one object by value. For each value: its place among the tasks and the call and
-    return of its `put`; of the take of it that returned first, place, call and return; the earliest
-    call of all its takes; of the take that returned second, the return (`again`) and the place
-    (`other`). Where there is none: place -1, rank NEVER. `wild` has the places of the takes that
-    nobody knows the value of, by call."""
-
-    values: list[Any]
-    put: list[tuple[int, int, int]]
-    take: list[tuple[int, int, int]]
-    soonest: list[int]
-    again: list[int]
-    other: list[int]
-    empties: list[Empty]
-    wild: dict[int, int]
-    end: int  # after all events
+    kind: str
+    lives: list[Life]
+    empties: tuple[Task, ...] = ()
 
 
-def is_unique(model: Any, tasks: Sequence[Task]) -> bool:
-    """Whether no value is put in twice."""
-    table = columns(tasks)
-    puts = [c for c, head in enumerate(table.classes) if head[0] == model.put]
-    if len({tag(table.classes[c][1]) for c in puts}) < len(puts):
-        return False
-    once = set(puts)
-    return sum(c in once for c in table.lists()[2]) == len(puts)
+class Sorted(NamedTuple):
+    """The tasks of one object, by call: those of each value, the takes that found nothing, and the
+    `wild` takes, of which nobody knows the value."""
+
+    items: list[Item]
+    empties: list[Task]
+    wild: list[Task]
 
 
-_PUT, _TAKE, _EMPTY, _WILD = range(4)
+def read(model: Any, tasks: Sequence[Task]) -> Sorted:
+    """Sort tasks of which no value is put in twice."""
+    items: dict[Hashable, Item] = {}
+    empties, wild = [], []
+    for task in tasks:
+        if task.f == model.put:
+            items.setdefault(tag(task.value), Item(len(items))).put = task
+        elif task.result is UNKNOWN:
+            wild.append(task)
+        elif task.result is None:
+            empties.append(task)
+        else:
+            item = items.setdefault(tag(task.result), Item(len(items)))
+            item.soonest = min(item.soonest, task.call)
+            if task.ret < item.take.ret:
+                item.take, item.again = task, item.take
+            elif task.ret < item.again.ret:
+                item.again = task
+    return Sorted(list(items.values()), empties, wild)
 
 
-def read(model: Any, tasks: Sequence[Task]) -> Box:
-    """The tasks by value, of which none is put in twice."""
-    table = columns(tasks)
-    call, ret, class_of, _ = table.lists()
-    kinds, numbers, values = _meanings(model, table.classes)
-    count = len(values)
-    last = max([-1, *call[-1:], *(rank for rank in ret if rank != FOREVER)])
-    put = [(-1, NEVER, NEVER)] * count
-    take, soonest, again, other = list(put), [NEVER] * count, [NEVER] * count, [-1] * count
-    box = Box(values, put, take, soonest, again, other, [], {}, 1 + last)
-    for place, c in enumerate(class_of):
-        kind, v = kinds[c], numbers[c]
-        if kind == _PUT:
-            put[v] = (place, call[place], ret[place])
-        elif kind == _TAKE:
-            if call[place] < soonest[v]:
-                soonest[v] = call[place]
-            _take(box, v, (place, call[place], ret[place]))
-        elif kind == _WILD:
-            box.wild[call[place]] = place
-        elif ret[place] != FOREVER:
-            box.empties.append(Empty(place, call[place], ret[place]))
-    return box
-
-
-def _meanings(
-    model: Any, classes: Sequence[tuple[str, Any, Any]]
-) -> tuple[list[int], list[int], list[Any]]:
-    """For each class what it does, and the number of the value it is about; and the values."""
-    number: dict[Any, int] = {}
-    kinds: list[int] = []
-    numbers: list[int] = []
-    values: list[Any] = []
-    for f, value, result in classes:
-        is_put = f == model.put
-        if not is_put and (result is UNKNOWN or result is None):
-            kinds.append(_WILD if result is UNKNOWN else _EMPTY)
-            numbers.append(-1)
-            continue
-        about = value if is_put else result
-        v = number.setdefault(tag(about), len(number))
-        if v == len(values):
-            values.append(about)
-        kinds.append(_PUT if is_put else _TAKE)
-        numbers.append(v)
-    return kinds, numbers, values
-
-
-def _take(box: Box, v: int, take: tuple[int, int, int]) -> None:
-    """One more take of a value: is it the first that returned, or the second?"""
-    if take[2] < box.take[v][2]:
-        take, box.take[v] = box.take[v], take
-    if take[2] < box.again[v]:
-        box.again[v], box.other[v] = take[2], take[0]
-
-
-def lives(box: Box, end: int, given: dict[int, int] | None) -> list[Life]:
-    """The lives in the prefix up to rank `end`, of a box in which nothing was taken that had not
-    been put in, and nothing twice; `given` has the calls of wild takes by the values they took;
-    None leaves out all values that are not certainly taken."""
+def lives(items: Sequence[Item], end: int, given: dict[Item, int] | None) -> list[Life]:
+    """The lives in the prefix up to rank `end`, in which nothing was taken that had not been put
+    in, and nothing twice. `given` has the calls of wild takes by the values they took; None leaves
+    out all values that are not certainly taken."""
     alive = []
-    for v, (_, put, inside) in enumerate(box.put):
-        _, leaving, out = box.take[v]
+    for item in items:
+        put, inside, leaving, out = item.put.call, item.put.ret, item.take.call, item.take.ret
         if out > end:
             if inside > end or given is None:
                 continue
-            leaving, out = given.get(v, box.soonest[v]), box.end + 1
+            leaving, out = given.get(item, item.soonest), END + 1
             if leaving > end:
-                leaving = box.end
-        if inside > end:
-            inside = box.end + 1
-        alive.append(Life(v, put, min(inside, out), max(leaving, put), out))
+                leaving = END
+        alive.append(Life(item, put, min(inside, out), max(leaving, put), out))
     return alive
 
 
@@ -176,18 +134,18 @@ class Cover:
         i = bisect_left(self._lows, rank) - 1
         return (self._lows[i], self._highs[i]) if i >= 0 and rank < self._highs[i] else (rank, rank)
 
-    def first_inside(self, empties: Sequence[Empty]) -> Empty | None:
+    def first_inside(self, empties: Sequence[Task]) -> Task | None:
         """The first of these empty answers during which something was inside all the time."""
         return next((it for it in empties if self.around(it.call)[1] > it.ret), None)
 
 
-def not_empty(known: Sequence[Life], empties: Sequence[Empty]) -> Contradiction | None:
+def not_empty(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
     """An empty answer that has no moment at which no value is surely inside, or None."""
     cover = Cover()
     for life in known if empties else ():
         cover.add(life.inside, life.leaving)
     empty = cover.first_inside(empties)
-    return empty and Contradiction(EMPTY, chain(known, empty.call, empty.ret), empty)
+    return Clash(EMPTY, chain(known, empty.call, empty.ret), (empty,)) if empty else None
 
 
 def chain(known: Sequence[Life], low: int, high: int) -> list[Life]:
@@ -205,58 +163,3 @@ def chain(known: Sequence[Life], low: int, high: int) -> list[Life]:
         assert links[-1].leaving > low
         low = links[-1].leaving
     return links
-
-
-# What a monitor finds wrong: the lives that contradict one another, and the tasks of them.
-
-PHANTOM = "never put in"
-TWICE = "taken twice"
-ORDER = "out of order"
-EMPTY = "not empty"
-
-
-class Pair(NamedTuple):
-    """The operations of one value: its put, and its take, None where there was none."""
-
-    put: Task
-    take: Task | None
-
-
-class Contradiction(NamedTuple):
-    """Lives that have no order; where that is of an empty answer, which. Where takes without an
-    answer can be given to some of them, `wild` has the calls of these, and `others` and `answers`
-    are lives and empty answers that leave no way to do that."""
-
-    kind: str
-    lives: list[Life]
-    empty: Empty | None = None
-    wild: tuple[int, ...] = ()
-    others: tuple[Life, ...] = ()
-    answers: tuple[Empty, ...] = ()
-
-
-class Violation(Struct, frozen=True):
-    """Why there is no order: operations that contradict one another.
-
-    Of PHANTOM, `first` took what nobody had put in: `lives` has the put of it, if there is one. Of
-    TWICE, `first` and `second` took the same. Of EMPTY, `first` found nothing, though at each
-    moment one of the lives' values was inside. Of ORDER, `first` is the take of the first of
-    `lives`, which came out of its turn. `wild` are takes without an answer that may have taken some
-    of these, and `others` operations on account of which they cannot.
-    """
-
-    kind: str
-    first: Task | None
-    second: Task | None = None
-    lives: tuple[Pair, ...] = ()
-    wild: tuple[Task, ...] = ()
-    others: tuple[Task, ...] = ()
-
-    @property
-    def tasks(self) -> list[Task]:
-        """All operations of the contradiction, by call."""
-        pairs = [task for pair in self.lives for task in (pair.put, pair.take)]
-        members = [
-            task for task in (self.first, self.second, *pairs, *self.wild, *self.others) if task
-        ]
-        return sorted({task.at: task for task in members}.values(), key=lambda task: task.call)

@@ -1,16 +1,28 @@
-"""The shortest prefix of a key that has no order."""
+"""What an exact algorithm finds: the shortest prefix of a key that has no order, and why."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterable, Sequence
+from typing import Any
+
+from msgspec import Struct
 
 from weaklink.checker.encode.tasks import FOREVER, Task
+from weaklink.checker.model import tag
 
 UNDECIDED = -1  # said by an exact algorithm of what needs a search after all
 ALL = FOREVER - 1  # a rank after all events
 
 First = Generator[None, None, int | None]  # yields now and then; returns a rank, None or UNDECIDED
+
+
+class Contradiction(Struct, frozen=True):
+    """Why a prefix has no order. Beside each `kind` stands what its `tasks` and `value` are."""
+
+    kind: str
+    tasks: tuple[Task, ...]
+    value: Any = None
 
 
 def first_of(violated: Callable[[int], int | First | None], ends: Sequence[int]) -> First:
@@ -53,3 +65,9 @@ def first_wrong(wrong: Callable[[int], object], tasks: Iterable[Task]) -> First:
 def returns(tasks: Iterable[Task]) -> list[int]:
     """The ranks of the returns, in order."""
     return sorted([task.ret for task in tasks if task.ret != FOREVER])
+
+
+def is_unique(tasks: Iterable[Task], f: str) -> bool:
+    """Whether no two operations of this name have the same value."""
+    values = [tag(task.value) for task in tasks if task.f == f]
+    return len(set(values)) == len(values)

@@ -32,57 +32,50 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, NamedTuple
 
-from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Contradiction, Cover, Empty, Life, chain
+from weaklink.checker.encode.tasks import Task
+from weaklink.checker.exact.lifetimes import EMPTY, ORDER, Clash, Cover, Item, Life, chain
 from weaklink.checker.models.queue import order
 
-
-class Narrow(NamedTuple):
-    """A life as it was narrowed, and as it `was`. So many lives have a `lower` priority number."""
-
-    inside: int
-    leaving: int
-    was: Life
-    lower: int
+Origins = dict[Item, tuple[Life, int]]  # a life before it was narrowed, and how many come before it
 
 
-def contradiction(
-    values: Sequence[Any], known: Sequence[Life], empties: Sequence[Empty]
-) -> Contradiction | None:
+def clash(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
     """What contradicts what, or None."""
-    before: list[Narrow] = []
+    narrowed: list[Life] = []
+    origins: Origins = {}
     cover = Cover()
-    ordered = sorted(((order(values[life.value]), life) for life in known), key=itemgetter(0))
+    ordered = sorted(((order(life.item.put.value), life) for life in known), key=itemgetter(0))
     for _, equal in groupby(ordered, key=itemgetter(0)):
-        narrowed = []
+        lower = len(narrowed)
         for _, life in equal:
             leaving, out = cover.around(life.leaving)[1], cover.around(life.out)[0]
             if leaving >= out:
-                return Contradiction(ORDER, [life, *_covering(before, life.leaving, life.out)])
-            narrowed.append(Narrow(min(life.inside, out), leaving, life, len(before)))
-        for narrow in narrowed:
-            cover.add(narrow.inside, narrow.leaving)
-        before += narrowed
-    empty = cover.first_inside(empties)
-    return empty and Contradiction(EMPTY, _covering(before, empty.call, empty.ret), empty)
+                covering = _covering(narrowed[:lower], origins, life.leaving, life.out)
+                return Clash(ORDER, [life, *covering])
+            narrowed.append(Life(life.item, life.put, min(life.inside, out), leaving, out))
+            origins[life.item] = life, lower
+        for life in narrowed[lower:]:
+            cover.add(life.inside, life.leaving)
+    if empty := cover.first_inside(empties):
+        return Clash(EMPTY, _covering(narrowed, origins, empty.call, empty.ret), (empty,))
+    return None
 
 
-def _covering(before: Sequence[Narrow], low: int, high: int) -> list[Life]:
+def _covering(narrowed: Sequence[Life], origins: Origins, low: int, high: int) -> list[Life]:
     """Lives that by themselves leave no gap from rank `low` to `high`, both included: a chain of
     narrowed ones, and for each what it was narrowed by."""
-    narrowed = [Life(place, 0, it.inside, it.leaving, 0) for place, it in enumerate(before)]
-    lives: dict[int, Life] = {}
-    todo = [(len(before), low, high)]
+    lives: dict[Item, Life] = {}
+    todo = [(len(narrowed), low, high)]
     while todo:
         count, low, high = todo.pop()
         for link in chain(narrowed[:count], low, high):
-            if link.value in lives:
+            if link.item in lives:
                 continue
-            inside, leaving, was, lower = before[link.value]
-            lives[link.value] = was
-            if leaving > was.leaving:
-                todo.append((lower, was.leaving, leaving - 1))
-            if inside < was.inside:
-                todo.append((lower, inside + 1, was.out))
+            was, lower = origins[link.item]
+            lives[link.item] = was
+            if link.leaving > was.leaving:
+                todo.append((lower, was.leaving, link.leaving - 1))
+            if link.inside < was.inside:
+                todo.append((lower, link.inside + 1, was.out))
     return list(lives.values())

@@ -38,21 +38,19 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 from operator import attrgetter
-from typing import Any
 
-from weaklink.checker.exact.lifetimes import NEVER, ORDER, Contradiction, Empty, Life, not_empty
+from weaklink.checker.encode.tasks import FOREVER, Task
+from weaklink.checker.exact.lifetimes import ORDER, Clash, Life, not_empty
 
 
-def contradiction(
-    values: Sequence[Any], known: Sequence[Life], empties: Sequence[Empty]
-) -> Contradiction | None:
+def clash(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
     """What contradicts what, or None."""
     by_put = sorted(known, key=attrgetter("put"))
     puts = [life.put for life in by_put]
     # by place: when the first must be out of those that are put in from there on
-    first_out = list(accumulate([life.out for life in reversed(by_put)], min, initial=NEVER))[::-1]
+    first_out = [*accumulate([life.out for life in reversed(by_put)], min, initial=FOREVER)][::-1]
     for a in known:
         if first_out[bisect_right(puts, a.inside)] < a.leaving:
             b = next(b for b in known if a.inside < b.put and b.out < a.leaving)
-            return Contradiction(ORDER, [b, a])
+            return Clash(ORDER, [b, a])
     return not_empty(known, empties)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import (
@@ -16,13 +16,13 @@ from weaklink.checker.exact import (
     versioned,
 )
 from weaklink.checker.exact.containers import Monitor
-from weaklink.checker.exact.prefixes import First
+from weaklink.checker.exact.prefixes import Contradiction, First
 from weaklink.checker.model import Model
 from weaklink.checker.models.queue import FifoQueue, PriorityQueue, Stack
 
-QUEUE = Monitor(FifoQueue, queue.contradiction)
-STACK = Monitor(Stack, stack.contradiction)
-PRIORITY_QUEUE = Monitor(PriorityQueue, priority_queue.contradiction)
+QUEUE = Monitor(FifoQueue, queue.clash)
+STACK = Monitor(Stack, stack.clash)
+PRIORITY_QUEUE = Monitor(PriorityQueue, priority_queue.clash)
 
 
 class Judge(Protocol):
@@ -37,7 +37,7 @@ class Judge(Protocol):
         key is linearizable; UNDECIDED where it needs a search after all. Yields now and then."""
         ...
 
-    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Any:
+    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
         """Why the prefix up to rank `end` has no order, or None."""
         ...
 

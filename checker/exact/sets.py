@@ -8,45 +8,41 @@ of the whole set ties them together; where none is removed, reads of the whole s
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import pairwise
+from operator import attrgetter
 from typing import Any
 
-from msgspec import Struct
-
 from weaklink.checker.encode.tasks import FOREVER, Task, known_at
-from weaklink.checker.exact.prefixes import ALL, First, first_of, first_wrong, returns
+from weaklink.checker.exact.prefixes import (
+    ALL,
+    Contradiction,
+    First,
+    first_of,
+    first_wrong,
+    is_unique,
+    returns,
+)
 from weaklink.checker.fewest import fewest
 from weaklink.checker.model import Model, tag
 from weaklink.checker.models.queue import Set, elements
 
+PHANTOM = "never added"  # who saw the element, and its add if that was called too late
+DOUBLED = "twice in a read"  # the read
+PARTED = "reads that part"  # both reads
+LATE = "out of order"  # the first task returned before the last was called, which comes before it
+LOST = "absent or there"  # operations on one element of a set from which some are removed
 
-class Violation(Struct, frozen=True):
-    """Why there is no order: the kind, the operations, and whether reads of the `whole` set are
-    judged: then the first of `tasks` is the one that is wrong (of LATE: it returned before the last
-    was called, which comes before it)."""
-
-    kind: str
-    tasks: tuple[Task, ...]
-    whole: bool
+ByElement = dict[Any, list[Task]]
+_CALL, _RET = attrgetter("call"), attrgetter("ret")
 
 
 def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
     """Whether these tasks are of a set as this file means it."""
-    if type(model) is not Set:
+    if type(model) is not Set or not is_unique(tasks, "add"):
         return False
-    added: set[Any] = set()
-    adds = 0
-    is_read = is_removed = False
-    for task in tasks:
-        if task.f == "add":
-            adds += 1
-            added.add(tag(task.value))
-        elif task.f == "remove":
-            is_removed = True
-        elif task.f == "read" and task.must:
-            is_read = True
-    return len(added) == adds and not (is_read and is_removed)
+    return _is_whole(tasks) or not any(task.f == "read" and task.must for task in tasks)
 
 
 def first_violation(model: Model, tasks: Sequence[Task]) -> First:
@@ -76,28 +72,26 @@ def _is_whole(tasks: Sequence[Task]) -> bool:
     return not any(task.f == "remove" for task in tasks)
 
 
-def _by_element(tasks: Sequence[Task]) -> dict[Any, list[Task]]:
+def _by_element(tasks: Iterable[Task]) -> ByElement:
     """The operations on each element; reads of the whole are none."""
-    groups: dict[Any, list[Task]] = {}
+    groups: ByElement = {}
     for task in tasks:
         if task.f in ("add", "remove") or (task.f == "contains" and task.must):
             groups.setdefault(tag(task.value), []).append(task)
     return groups
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int) -> Violation | None:
+def violation(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, or None."""
     if _is_whole(tasks):
         bad = Levels(tasks).wrong(end)
         if bad is None:
             return None
-        known = {task.at: known_at(task, end) for task in bad.tasks}
-        return Violation(bad.kind, tuple(known.values()), True)
+        return Contradiction(bad.kind, tuple({t.at: known_at(t, end) for t in bad.tasks}.values()))
     for ops in _by_element(tasks).values():
-        kind = kind_of(ops, end)
-        if kind is not None:
+        if kind := kind_of(ops, end):
             core = _smallest([known_at(task, end) for task in ops if task.call <= end], kind)
-            return Violation(kind, tuple(core), False)
+            return Contradiction(kind, tuple(core))
     return None
 
 
@@ -107,7 +101,7 @@ def _smallest(ops: list[Task], kind: str) -> list[Task]:
     updates = [task for task in ops if task.f != "contains"]
 
     def beside(answers: list[Task]) -> list[Task]:
-        return sorted(updates + answers, key=lambda task: task.call)
+        return sorted(updates + answers, key=_CALL)
 
     asked = [task for task in ops if task.f == "contains" and task.must]
     return beside(fewest(asked, lambda some: kind_of(beside(some), ALL) == kind))
@@ -115,24 +109,9 @@ def _smallest(ops: list[Task], kind: str) -> list[Task]:
 
 # Sets that only grow, and are read as a whole: elements added once, none removed.
 
-PHANTOM = "never added"
-DOUBLED = "twice in a read"
-PARTED = "reads that part"
-LATE = "out of order"
-
-
-class Bad(Struct, frozen=True):
-    """What is wrong: its kind, the rank of the return that shows it, and the operations; of LATE
-    the first returned before the last was called, which comes before it by what was answered."""
-
-    kind: str
-    end: int
-    tasks: tuple[Task, ...]
-
 
 class Levels:
-    """The tasks of a set by level. `early` is the first thing that is wrong with reads by
-    themselves; reads from there on are left out.
+    """The tasks of a set by level.
 
     All that an answer says is that one operation comes before another: a read comes after the adds
     of what is in it and before the adds of what is not, an answer "there" after the add of its
@@ -152,151 +131,97 @@ class Levels:
     """
 
     def __init__(self, tasks: Sequence[Task]) -> None:
-        self.adds = {tag(t.value): t for t in tasks if t.f == "add"}
-        self.asked = [t for t in tasks if t.f == "contains" and t.ret != FOREVER]
-        self.early: Bad | None = None
-        self.reads: list[tuple[int, frozenset[Any], Task]] = []  # by size
-        reads = [t for t in tasks if t.f == "read" and t.ret != FOREVER]
-        for task in sorted(reads, key=lambda t: t.ret):
-            self.early = self._place(task)
-            if self.early is not None:
-                break
-        self.level: dict[Any, int] = {}
-        size = -1
-        self.levels: list[list[Task]] = []
-        before: frozenset[Any] = frozenset()
-        for now, seen, task in self.reads:
-            if now > size:
-                self.levels.append([])
-                for element in seen - before:
-                    self.level[element] = len(self.levels) - 1
-                before, size = seen, now
-            self.levels[-1].append(task)
+        self._adds = {tag(t.value): t for t in tasks if t.f == "add"}
+        self._asked = [t for t in tasks if t.f == "contains" and t.must]
+        self._reads: list[tuple[frozenset[Any], Task]] = []  # by size, which names a level
+        reads = sorted((t for t in tasks if t.f == "read" and t.must), key=_RET)
+        # The first thing that is wrong with reads by themselves. Later reads are left out.
+        self._early = next(filter(None, map(self._place, reads)), None)
+        self._level = {
+            element: len(more)
+            for less, more in pairwise([frozenset(), *(seen for seen, _ in self._reads)])
+            if len(less) < len(more)
+            for element in more - less
+        }
 
-    def _place(self, task: Task) -> Bad | None:
+    def _place(self, read: Task) -> Contradiction | None:
         """Put a read among the others by size, if it fits to those beside it."""
-        listed = elements(task.result)
+        listed = elements(read.result)
         seen = frozenset(listed)
         if len(listed) > len(seen):
-            return Bad(DOUBLED, task.ret, (task,))
+            return Contradiction(DOUBLED, (read,))
+        if phantom := self._phantom(read, seen):
+            return phantom
+        place = bisect_left(self._reads, len(seen), key=lambda read: len(read[0]))
+        for other, by in self._reads[max(place - 1, 0) : place + 1]:
+            if not (other <= seen or seen <= other):
+                return Contradiction(PARTED, (read, by))
+        self._reads.insert(place, (seen, read))
+        return None
+
+    def _phantom(self, seer: Task, seen: Iterable[Any]) -> Contradiction | None:
         for element in seen:
-            add = self.adds.get(element)
-            if add is None or add.call > task.ret:
-                return Bad(PHANTOM, task.ret, (task,) if add is None else (task, add))
-        place = bisect_left(self.reads, len(seen), key=lambda read: read[0])
-        for i in (place - 1, place):
-            if 0 <= i < len(self.reads):
-                _, other, by = self.reads[i]
-                if not (other <= seen or seen <= other):
-                    return Bad(PARTED, task.ret, (task, by))
-        self.reads.insert(place, (len(seen), seen, task))
+            add = self._adds.get(element)
+            if add is None or add.call > seer.ret:
+                return Contradiction(PHANTOM, (seer,) if add is None else (seer, add))
         return None
 
-    def wrong(self, end: int) -> Bad | None:
+    def wrong(self, end: int) -> Contradiction | None:
         """What is wrong with the prefix up to rank `end`, or None."""
-        if self.early is not None and self.early.end <= end:
-            return self.early
-        return _Climb(self, end).climb()
-
-
-class _Climb:
-    """The way up the levels of a prefix."""
-
-    def __init__(self, levels: Levels, end: int) -> None:
-        self._levels = levels
-        self._end = end
-        self._late: Task | None = None  # of all that lies below, the one called last
-        self._there: dict[Any, list[Task]] = {}
-        self._absent: dict[Any, list[Task]] = {}
-        for task in levels.asked:
-            if task.ret <= end:
-                group = self._there if task.result else self._absent
-                group.setdefault(tag(task.value), []).append(task)
-
-    def climb(self) -> Bad | None:
-        """The first thing that comes too late."""
-        for element, tasks in self._there.items():
-            add = self._levels.adds.get(element)
-            first = min(tasks, key=lambda t: t.ret)
-            if add is None or add.call > first.ret:
-                known = () if add is None else (add,)
-                return Bad(PHANTOM, first.ret, (first, *known))
-        seen = [[t for t in level if t.ret <= self._end] for level in self._levels.levels]
-        used = [level for level, tasks in enumerate(seen) if tasks]
-        above: list[list[Any]] = [[] for _ in range(len(used) + 1)]
-        for element, add in self._levels.adds.items():
-            level = self._levels.level.get(element, len(seen))
-            place = bisect_left(used, level)
-            if add.call > self._end:
-                continue
-            if add.ret <= self._end or place < len(used) or element in self._there:
-                above[place].append(element)
-        for place, group in enumerate(above):
-            bad = self._group(group)
-            if bad is None and place < len(used):
-                bad = self._reads(seen[used[place]])
-            if bad is not None:
-                return bad
+        if self._early and self._early.tasks[0].ret <= end:
+            return self._early
+        there = _by_element(task for task in self._asked if task.ret <= end and task.result)
+        absent = _by_element(task for task in self._asked if task.ret <= end and not task.result)
+        for element, tasks in there.items():
+            if phantom := self._phantom(min(tasks, key=_RET), [element]):
+                return phantom
+        for high, low in self._climb(there, absent, end):
+            if high.ret < low.call:
+                return Contradiction(LATE, (high, *self._between(low, high, end), low))
         return None
 
-    def _group(self, group: Sequence[Any]) -> Bad | None:
-        """The adds on one level: each comes after all below, and nothing of it before another."""
-        below, late = self._late, self._late
-        for element in group:
-            add = self._levels.adds[element]
-            before = max(
-                [*([below] if below else []), *self._absent.get(element, ())],
-                key=lambda t: t.call,
-                default=None,
-            )
-            bad = self._check(add, before)
-            last = add if before is None or add.call > before.call else before
-            for task in self._there.get(element, ()):
-                bad = bad or self._check(task, last)
-            if bad is not None:
-                return bad
-            late = last if late is None or last.call > late.call else late
-        self._late = late
-        return None
+    def _climb(self, there: ByElement, absent: ByElement, end: int) -> Iterator[tuple[Task, Task]]:
+        """Go up the levels: each task, and of all that come before it the one called last. The adds
+        of one level come after all that is below it, and in any order."""
+        reads: dict[int, list[Task]] = {}
+        for seen, read in self._reads:
+            if read.ret <= end:
+                reads.setdefault(len(seen), []).append(read)
+        levels = [*reads, FOREVER]
+        added: dict[int, list[Any]] = {level: [] for level in levels}
+        for element, add in self._adds.items():
+            level = levels[bisect_left(levels, self._level.get(element, FOREVER))]
+            if add.ret <= end or level != FOREVER or element in there:
+                added[level].append(element)
+        late = Task("start", None, None, -1, -1, -1)
+        for level in levels:
+            below = late
+            for element in added[level]:
+                add = self._adds[element]
+                before = max([below, *absent.get(element, ())], key=_CALL)
+                yield add, before
+                last = max(add, before, key=_CALL)
+                for task in there.get(element, ()):
+                    yield task, last
+                late = max(late, last, key=_CALL)
+            for read in reads.get(level, ()):
+                yield read, late
+            late = max([late, *reads.get(level, ())], key=_CALL)
 
-    def _reads(self, reads: Sequence[Task]) -> Bad | None:
-        for task in reads:
-            bad = self._check(task, self._late)
-            if bad is not None:
-                return bad
-        last = max(reads, key=lambda t: t.call)
-        self._late = last if self._late is None or last.call > self._late.call else self._late
-        return None
-
-    def _check(self, task: Task, before: Task | None) -> Bad | None:
-        ret = task.ret if task.ret <= self._end else FOREVER
-        if before is None or ret > before.call:
-            return None
-        return Bad(LATE, self._end, (task, *self._between(before, task), before))
-
-    def _between(self, low: Task, high: Task) -> list[Task]:
+    def _between(self, low: Task, high: Task, end: int) -> list[Task]:
         """What shows that `low` comes before `high`: an add, a read, or both, by what they saw."""
-        tasks = []
-        if low.f == "contains":
-            tasks.append(self._levels.adds[tag(low.value)])
-        if high.f == "contains":
-            tasks.append(self._levels.adds[tag(high.value)])
-        ends = [tag(t.value) for t in (low, high) if t.f in ("add", "contains")]
-        if len(ends) == 2 and ends[0] != ends[1]:
-            level = self._levels.level[ends[0]]
-            reads = [t for place in self._levels.levels[level:] for t in place]
-            tasks += [
-                t for t in reads if t.ret <= self._end and tag(high.value) not in elements(t.result)
-            ][:1]
         if low.f == high.f == "read":
             missing = set(elements(high.result)) - set(elements(low.result))
-            tasks.append(self._levels.adds[next(iter(missing))])
-        return tasks
+            return [self._adds[next(iter(missing))]]
+        tasks = [self._adds[tag(t.value)] for t in (low, high) if t.f == "contains"]
+        first, second = tag(low.value), tag(high.value)
+        if "read" in (low.f, high.f) or first == second:
+            return tasks
+        reads = (read for seen, read in self._reads if first in seen and second not in seen)
+        return [*tasks, next(read for read in reads if read.ret <= end)]
 
 
 # One element of a set: added once, removed, and asked for.
-
-LOST = "absent or there"
 
 
 def kind_of(ops: Sequence[Task], end: int) -> str | None:

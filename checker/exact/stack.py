@@ -32,14 +32,12 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any
 
-from weaklink.checker.exact.lifetimes import ORDER, Contradiction, Empty, Life, chain, not_empty
+from weaklink.checker.encode.tasks import Task
+from weaklink.checker.exact.lifetimes import ORDER, Clash, Life, chain, not_empty
 
 
-def contradiction(
-    values: Sequence[Any], known: Sequence[Life], empties: Sequence[Empty]
-) -> Contradiction | None:
+def clash(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
     """What contradicts what, or None."""
     sure = sorted((life for life in known if life.inside < life.leaving), key=attrgetter("inside"))
     insides = [life.inside for life in sure]
@@ -56,7 +54,7 @@ def contradiction(
             wrapping = [i for i in early if i < last and sure[i].out > f]
             if not wrapping:
                 cluster = [sure[i] for i in range(first, last) if i in left]
-                return Contradiction(ORDER, chain(cluster, s + 1, f - 1))
+                return Clash(ORDER, chain(cluster, s + 1, f - 1))
             for i in wrapping:
                 early.remove(i)
                 left.remove(i)

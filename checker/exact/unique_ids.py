@@ -10,20 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
-from msgspec import Struct
-
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.exact.prefixes import First
+from weaklink.checker.exact.prefixes import ALL, Contradiction, First
 from weaklink.checker.model import Model, tag
 from weaklink.checker.models.number import UniqueIds
 
-
-class Twice(Struct, frozen=True):
-    """Two operations that were answered the same id, by return."""
-
-    first: Task
-    second: Task
-    kind: str = "given twice"
+TWICE = "given twice"  # two operations that were answered the same id, by return
 
 
 def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
@@ -33,22 +25,16 @@ def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
 
 def first_violation(model: Model, tasks: Sequence[Task]) -> First:
     """The rank of the first return of an id that had been given out, or None. Never yields."""
-    duplicate = twice(tasks)
-    return None if duplicate is None else duplicate.second.ret
+    twice = violation(model, tasks, ALL)
+    return None if twice is None else twice.tasks[1].ret
     yield
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int) -> Twice | None:
-    """The id that was given out twice in the prefix up to rank `end`, or None."""
-    duplicate = twice(tasks)
-    return duplicate if duplicate is not None and duplicate.second.ret <= end else None
-
-
-def twice(tasks: Sequence[Task]) -> Twice | None:
-    """The first two operations that were answered the same id."""
+def violation(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+    """The first id that was given out twice in the prefix up to rank `end`, or None."""
     given: dict[Hashable, Task] = {}
-    for task in sorted((task for task in tasks if task.must), key=lambda task: task.ret):
+    for task in sorted((task for task in tasks if task.ret <= end), key=lambda task: task.ret):
         first = given.setdefault(tag(task.result), task)
         if first is not task:
-            return Twice(first, task)
+            return Contradiction(TWICE, (first, task))
     return None

@@ -32,14 +32,15 @@ WORK = 2  # microseconds that Python takes to judge a task
 MOST_REFUSALS = 50  # refusals for which all other blocks are looked at
 
 
-class Violation(Struct, frozen=True):
-    """Why there is no order. `tasks` are places in Values.tasks: the operations that contradict one
-    another. For BETWEEN and INSIDE, `first` are two tasks of which the first returned before the
-    second was called, and so are `second`; the values they belong to force the opposite order. For
-    KEPT, `first` are what needs the value before a refusal was called, and the refusal; `second`
-    that and what comes no later than the value's end and was called after it (None: nothing else
-    could come before it returned).
-    `proof` are operations that saw what tasks without an answer did: these took effect, then."""
+class Conflict(Struct, frozen=True):
+    """A contradiction whose `tasks` are places in Values.tasks.
+
+    `first` and `second` are pairs in real time: one task returned before the other was called. For
+    BETWEEN and INSIDE, the values that they belong to force the opposite order. For KEPT, `first`
+    is a task that needs the value, and the refusal. `second` is the refusal, and a task that comes
+    no later than the value's end; it is None where nothing else could come before the refusal
+    returned. The `proof` saw what tasks without an answer did, so these took effect.
+    """
 
     kind: str
     tasks: tuple[int, ...]
@@ -54,7 +55,7 @@ def first_violation(values: Values) -> First:
     return first_of(partial(_violated, values), values.ranks)
 
 
-def violation(values: Values, end: int) -> Violation | None:
+def violation(values: Values, end: int) -> Conflict | None:
     """Why the prefix up to rank `end` has no order, with as few operations as can be; None where it
     has one, or where there is only the search to say that refusals cannot be placed."""
     prefix = _Prefix(values, end)
@@ -95,19 +96,19 @@ class _Prefix:
         self._blocks = Blocks(*map(as_list, found))
         self._writer = self._blocks.writer
 
-    def violation(self) -> Violation | None:
+    def violation(self) -> Conflict | None:
         """What the rules of blocks.py found wrong."""
         kind, _, a, b = self._fault
         if kind == blocks.IMPOSSIBLE:
-            return Violation(IMPOSSIBLE, (a,))
+            return Conflict(IMPOSSIBLE, (a,))
         if kind == blocks.PHANTOM:
             path = [a]
             while (writer := self._writer[self._old[path[-1]]]) >= 0:
                 path.append(writer)
-            return Violation(PHANTOM, tuple(path))
+            return Conflict(PHANTOM, tuple(path))
         if kind == blocks.DOUBLE_CAS:
             tasks = [i for i in (self._writer[self._old[a]], a, b) if i >= 0]
-            return Violation(DOUBLE_CAS, tuple(tasks), proof=self._proof(a, b))
+            return Conflict(DOUBLE_CAS, tuple(tasks), proof=self._proof(a, b))
         if kind == blocks.INSIDE:
             return self._inside(a)
         if kind == blocks.BETWEEN:
@@ -155,7 +156,7 @@ class _Prefix:
     def _proofs(self, core: Iterable[int]) -> tuple[int, ...]:
         return self._proof(*[i for i in core if self._rets[i] == FOREVER])
 
-    def _inside(self, value: int) -> Violation:
+    def _inside(self, value: int) -> Conflict:
         """The writer or a reader of a value returned before something earlier in its chain was
         called."""
         later, call = self._writer[value], self._blocks.before[value]
@@ -166,9 +167,9 @@ class _Prefix:
         earlier = self._called_at(call)
         chain = self._own_writer(earlier), *self._path(self._value(earlier), value)
         core = dict.fromkeys(i for i in (*chain, earlier, later) if i >= 0)
-        return Violation(INSIDE, tuple(core), (later, earlier), proof=self._proofs(core))
+        return Conflict(INSIDE, tuple(core), (later, earlier), proof=self._proofs(core))
 
-    def _cycle(self) -> Violation:
+    def _cycle(self) -> Conflict:
         """A compare-and-set that is in no block follows from itself."""
         state, block = self._blocks.state, self._blocks.block
         value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
@@ -178,11 +179,11 @@ class _Prefix:
             i = self._writer[self._old[i]]
         cycle = path[path.index(i) :][::-1]
         if any(self._rets[j] != FOREVER for j in cycle):
-            return Violation(CAS_CYCLE, tuple(cycle))
+            return Conflict(CAS_CYCLE, tuple(cycle))
         by = next(by for j in cycle if (by := self._blocks.by[self._new[j]]) not in cycle)
-        return Violation(CAS_CYCLE, tuple(cycle), proof=(by, *self._proof(by)))
+        return Conflict(CAS_CYCLE, tuple(cycle), proof=(by, *self._proof(by)))
 
-    def _clash(self, late_a: int, late_b: int) -> Violation:
+    def _clash(self, late_a: int, late_b: int) -> Conflict:
         """Two blocks, each before the other in real time. These tasks are their last calls."""
         early_a, early_b = (
             self._returning_at(self._blocks.start[self._blocks.block[self._value(late)]])
@@ -195,7 +196,7 @@ class _Prefix:
             one, other = self._value(ends[0]), self._value(ends[-1])
             joined = self._path(one, other) or self._path(other, one)
             core |= {x: None for x in (*map(self._own_writer, ends), *ends, *joined) if x >= 0}
-        return Violation(BETWEEN, tuple(core), first, second, self._proofs(core))
+        return Conflict(BETWEEN, tuple(core), first, second, self._proofs(core))
 
     def _plainest(self, early: int, late: int) -> tuple[int, int]:
         """A pair in real time from one block to another: the writers themselves if that is one,
@@ -206,7 +207,7 @@ class _Prefix:
                     return a, b
         return early, late
 
-    def misplaced_refusal(self) -> Violation | None:
+    def misplaced_refusal(self) -> Conflict | None:
         """A refusal whose value was certainly there all the time, where nothing else is wrong.
 
         The value had to be there before the refusal was called, since an operation of it, or of a
@@ -259,7 +260,7 @@ class _Prefix:
                 return False
         return found.after[value] < 0  # type: ignore[no-any-return]
 
-    def _kept(self, refused: int, come: int, late: int | None) -> Violation:
+    def _kept(self, refused: int, come: int, late: int | None) -> Conflict:
         """A refusal whose value had come by that rank, and stayed until the call of `late`."""
         old, early = self._old[refused], self._returning_at(come)
         writer = self._writer[old]
@@ -272,7 +273,7 @@ class _Prefix:
                 tasks += self._writer[value], *self._path(value, old), *self._path(old, value), i
         core = dict.fromkeys(i for i in (*tasks, writer, refused) if i >= 0)
         second = None if late is None else (refused, late)
-        return Violation(KEPT, tuple(core), (early, refused), second, self._proofs(core))
+        return Conflict(KEPT, tuple(core), (early, refused), second, self._proofs(core))
 
 
 # The fewest operations that contradict one another, and how to judge them alone.
@@ -283,7 +284,7 @@ FORCED = (DOUBLE_CAS, CAS_CYCLE, INSIDE, BETWEEN, KEPT)
 
 
 def standalone(
-    values: Values, violation: Violation, end: int, places: Sequence[int] | None = None
+    values: Values, violation: Conflict, end: int, places: Sequence[int] | None = None
 ) -> list[Task]:
     """The operations of a violation (or those at `places`), by call, such that they can be judged
     by themselves: their chain may have begun before, so a compare-and-set whose value nothing of
@@ -305,11 +306,11 @@ def standalone(
     return list(until(tasks, end))
 
 
-def _places(violation: Violation) -> list[int]:
+def _places(violation: Conflict) -> list[int]:
     return sorted({*violation.tasks, *violation.proof})
 
 
-def _from_initial(values: Values, violation: Violation, writer: dict[int, int]) -> int:
+def _from_initial(values: Values, violation: Conflict, writer: dict[int, int]) -> int:
     """The compare-and-set with which the initial block's chain begins among the operations, where
     the violation rests on that block's being first; else -1."""
     for pair, other in ((violation.first, violation.second), (violation.second, violation.first)):
@@ -325,7 +326,7 @@ def _from_initial(values: Values, violation: Violation, writer: dict[int, int]) 
     return -1
 
 
-def minimize(values: Values, violation: Violation, end: int) -> Violation:
+def minimize(values: Values, violation: Conflict, end: int) -> Conflict:
     """Reduce a violation to as few operations as still make one of the same kind. Only where it is
     a cycle of forced edges: these are forced by the operations at their ends, whatever else there
     is, so what contradicts itself alone does so among all. (Of KEPT that is so where something that
@@ -350,7 +351,7 @@ def minimize(values: Values, violation: Violation, end: int) -> Violation:
     return violation
 
 
-def _grounded(values: Values, violation: Violation) -> Violation | None:
+def _grounded(values: Values, violation: Conflict) -> Conflict | None:
     """Add the writes that the violation's compare-and-sets follow from, back to a plain write or to
     the initial value: without them a compare-and-set would seem to be what is wrong. None where the
     chains are too long for that."""
@@ -382,13 +383,13 @@ def _drop_unwritten(values: Values, places: Sequence[int]) -> list[int]:
         grounded = left
 
 
-def _is_forced(violation: Violation) -> bool:
+def _is_forced(violation: Conflict) -> bool:
     return violation.kind != KEPT or violation.second is not None
 
 
 def _judge_alone(
-    values: Values, violation: Violation, places: Sequence[int], end: int
-) -> Violation | None:
+    values: Values, violation: Conflict, places: Sequence[int], end: int
+) -> Conflict | None:
     """Judge some of the tasks alone: their violation, or None where it is of another kind."""
     part = prepare(values.model, standalone(values, violation, end, places))
     if part is None:
@@ -405,4 +406,4 @@ def _judge_alone(
 
     pairs = [None if pair is None else whole(pair) for pair in (again.first, again.second)]
     first, second = (None if pair is None else (pair[0], pair[1]) for pair in pairs)
-    return Violation(violation.kind, whole(again.tasks), first, second, whole(again.proof))
+    return Conflict(violation.kind, whole(again.tasks), first, second, whole(again.proof))

@@ -30,32 +30,21 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any
 
-from msgspec import Struct
-
 from weaklink.checker.encode.tasks import FOREVER, Task
-from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import DOUBLED, PHANTOM, Chain, ordered
-from weaklink.checker.exact.prefixes import UNDECIDED, First, first_of, returns
+from weaklink.checker.exact.prefixes import UNDECIDED, Contradiction, First, first_of, returns
 from weaklink.checker.fewest import fewest
-from weaklink.checker.model import UNKNOWN, Model, same, tag
-from weaklink.checker.models.register import VersionedRegister, is_pair, version_in
+from weaklink.checker.model import Model, same, tag
+from weaklink.checker.models.register import VersionedRegister, is_pair, may_answer, version_in
 
+# Kinds, beside those of append_only.py. The value of a contradiction is a version.
 MISTOLD = "an answer that its operation cannot give"
-PARTED = "two values of one version"
-REFUSED = "refused though the version was right"
+PARTED = "two values of one version"  # who told each; nobody tells the initial value
+REFUSED = "refused though the version was right"  # the refusal; in a short history also why
+
+UNSURE = Contradiction("unsure", ())
 
 MOST_SHRUNK = 300  # tasks among which those are looked for that a refusal contradicts
-
-
-class Violation(Struct, frozen=True):
-    """Why there is no order; `version` is that which `tasks` are about. PHANTOM: the first saw it,
-    or a later one, and nobody can have made it. REFUSED: the first was refused, and the others, of
-    a history that is not long, are all that it takes to see that this cannot be. (What is out of
-    order is append_only.Violation.)"""
-
-    kind: str
-    tasks: tuple[Task, ...]
-    version: int
 
 
 def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
@@ -71,247 +60,171 @@ def first_violation(model: Model, tasks: Sequence[Task]) -> First:
     see the module. Yields after every look at a prefix."""
 
     def violated(end: int) -> int | None:
-        verdict = judge(model, tasks, end)
-        return verdict if verdict is None or isinstance(verdict, int) else end
+        wrong = _judge(model, tasks, end)
+        return UNDECIDED if wrong is UNSURE else None if wrong is None else end
 
     return first_of(violated, returns(tasks))
 
 
-def violation(
-    model: Model, tasks: Sequence[Task], end: int
-) -> Violation | append_only.Violation | None:
+def violation(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, or None. What returned later may not have
     happened, and if it did, then with the same answer."""
-    verdict = judge(model, tasks, end)
-    if isinstance(verdict, Violation) and verdict.kind == REFUSED and len(tasks) <= MOST_SHRUNK:
-        return _fewest(model, [task for task in tasks if task.call <= end], end)
-    return None if isinstance(verdict, int) else verdict
 
+    def is_refused(some: Sequence[Task]) -> bool:
+        wrong = _judge(model, some, end)
+        return wrong is not None and wrong.kind == REFUSED
 
-def _fewest(model: Model, known: list[Task], end: int) -> Violation:
-    """A refusal's violation with only the operations that it needs: those that made the versions up
-    to that of the refusal, or saw them."""
-
-    def refusal(tasks: list[Task]) -> Violation | None:
-        wrong = judge(model, tasks, end)
-        return wrong if isinstance(wrong, Violation) and wrong.kind == REFUSED else None
-
-    known = fewest(known, lambda tasks: refusal(tasks) is not None)
-    wrong = refusal(known)
+    if len(tasks) > MOST_SHRUNK or not is_refused(tasks):
+        wrong = _judge(model, tasks, end)
+        return None if wrong is UNSURE else wrong
+    needed = fewest([task for task in tasks if task.call <= end], is_refused)
+    wrong = _judge(model, needed, end)
     assert wrong is not None
-    others = (task for task in known if task.at != wrong.tasks[0].at)
-    return Violation(REFUSED, (wrong.tasks[0], *others), wrong.version)
+    others = [task for task in needed if task.at != wrong.tasks[0].at]
+    return Contradiction(REFUSED, (*wrong.tasks, *others), wrong.value)
 
 
-def judge(
-    model: Model, tasks: Sequence[Task], end: int
-) -> Violation | append_only.Violation | int | None:
-    """Why the prefix up to rank `end` has no order, None where it has one, or UNDECIDED."""
-    versions = Versions(model, [task for task in tasks if task.call <= end], end)
-    if versions.wrong is None:
-        versions.fill()
-    if versions.wrong is not None:
-        return versions.wrong
-    late = ordered(versions.chain(), end)
-    if late is not None:
-        return late
-    refusal = versions.refuse()
-    if refusal is None or not versions.is_free:
-        return refusal
-    return UNDECIDED
+def _judge(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+    """Why the prefix up to rank `end` has no order, None where it has one, or UNSURE."""
+    known = [task for task in tasks if task.call <= end]
+    versions = _Versions(*model.initial())
+    for task in known:
+        if task.ret > end:
+            versions.unsure(task)
+        elif wrong := versions.sure(task):
+            return wrong
+    chain = versions.chain
+    if chain.top() - chain.first > len(known):
+        return Contradiction(PHANTOM, (chain.highest(),), chain.top())
+    return versions.fill() or ordered(chain) or versions.refuse()
 
 
-class Versions:
-    """The operations of a prefix by the versions that they made or saw."""
+class _Versions:
+    """The operations of a prefix by the versions that they made or saw: the places of `chain`."""
 
-    def __init__(self, model: Model, known: Sequence[Task], end: int) -> None:
-        self.wrong: Violation | None = None
-        self.is_free = False  # whether writes without an answer could have been chosen otherwise
-        self._end = end
-        self._first = self._top = model.initial()[1]
-        self._values: dict[int, Any] = {self._first: model.initial()[0]}
+    def __init__(self, value: Any, version: int) -> None:
+        self.chain = Chain({}, {}, version)
+        self._values: dict[int, Any] = {version: value}
         self._whose: dict[int, Task] = {}  # who told the value of a version
-        self._makers: dict[int, Task] = {}
-        self._seers: dict[int, list[Task]] = {}
         self._maybe: dict[int, list[Task]] = {}  # what can have made only this version, by call
         self._spare: dict[Any, list[Task]] = {}  # writes without an answer by value, by call
-        self._refused: dict[int, list[Task]] = {}
-        for task in known:
-            if task.ret <= end:
-                self._sure(task)
-            elif task.f in ("write", "cas"):
-                self._unsure(task)
-        if self.wrong is None and self._top - self._first > len(known):
-            self._blame(PHANTOM, self._top, self._highest())
+        self._left: list[Task] = []  # those of them that no version needs, the last call first
+        self._refused: dict[int, list[Task]] = {}  # by the version that was not there
+        self._bounds: dict[int, int] = {}
 
-    def _blame(self, kind: str, version: int, *tasks: Task) -> None:
-        if self.wrong is None:
-            self.wrong = Violation(kind, tasks, version)
-
-    def _sure(self, task: Task) -> None:
-        if task.f == "refused" and version_in(task.result) is None:
-            self._refused.setdefault(task.value[0], []).append(task)
-            return
-        if task.f == "read" and task.result is UNKNOWN:
-            return
-        version = _version_made(task) if task.f in ("write", "cas") else version_in(task.result)
-        assert version is not None
-        self._top = max(self._top, version)
+    def sure(self, task: Task) -> Contradiction | None:
+        """Part 1: sort in an operation that was answered."""
+        chain, version = self.chain, _version(task)
+        if version is None:
+            if task.f == "refused":
+                self._refused.setdefault(task.value[0], []).append(task)
+            return None
         if task.f in ("write", "cas"):
-            maker = self._makers.setdefault(version, task)
-            if not _is_own(task, version):
-                self._blame(MISTOLD, version, task)
-            elif version <= self._first:
-                self._blame(PHANTOM, version, task)
-            elif maker is not task:
-                self._blame(DOUBLED, version, maker, task)
-            else:
-                self._set_value(version, task.written, task)
-            return
+            if not may_answer((task.written, version), task.result):
+                return Contradiction(MISTOLD, (task,), version)
+            if version <= chain.first:
+                return Contradiction(PHANTOM, (task,), version)
+            if (maker := chain.writers.setdefault(version, task)) is not task:
+                return Contradiction(DOUBLED, (maker, task), version)
+            return self._told(version, task.written, task)
         if task.f == "refused" and version == task.value[0]:
-            self._blame(MISTOLD, version, task)
-        elif version < self._first:
-            self._blame(PHANTOM, version, task)
-        self._seers.setdefault(version, []).append(task)
-        if is_pair(task.result):
-            self._set_value(version, task.result[0], task)
+            return Contradiction(MISTOLD, (task,), version)
+        if version < chain.first:
+            return Contradiction(PHANTOM, (task,), version)
+        chain.readers.setdefault(version, []).append(task)
+        return self._told(version, task.result[0], task) if is_pair(task.result) else None
 
-    def _set_value(self, version: int, value: Any, task: Task) -> None:
-        """A version has this value."""
+    def _told(self, version: int, value: Any, task: Task) -> Contradiction | None:
+        """An operation says that a version has this value."""
         if version not in self._values:
             self._values[version], self._whose[version] = value, task
         elif not same(self._values[version], value):
             whose = self._whose.get(version)
-            self._blame(PARTED, version, *([] if whose is None else [whose]), task)
+            return Contradiction(PARTED, (whose, task) if whose else (task,), version)
+        return None
 
-    def _unsure(self, task: Task) -> None:
-        version = _version_made(task)
-        if version is None:
+    def unsure(self, task: Task) -> None:
+        """Sort in an operation that may not have happened."""
+        if task.f not in ("write", "cas"):
+            return
+        if (version := _version(task)) is None:
             self._spare.setdefault(tag(task.value), []).append(task)
-        elif _is_own(task, version):
+        elif may_answer((task.written, version), task.result):
             self._maybe.setdefault(version, []).append(task)
 
-    def _highest(self) -> Task:
-        return self._makers.get(self._top) or self._seers[self._top][0]
+    def fill(self) -> Contradiction | None:
+        """Part 2: find who made the versions of which no answer tells."""
+        makers, values = self.chain.writers, self._values
+        bounds = self._bounds = self.chain.bounds()
+        for version, tasks in self._maybe.items():
+            for task in tasks:
+                fits = version not in values or same(values[version], task.written)
+                if fits and task.call <= bounds.get(version, -1):
+                    makers.setdefault(version, task)
+        gaps = sorted(bounds.keys() - makers.keys())
+        for version in (gap for gap in gaps if gap in values):
+            writes = self._spare.get(tag(values[version]), [])
+            in_time = bisect_right(writes, bounds[version], key=lambda t: t.call)
+            if not in_time:
+                return Contradiction(PHANTOM, (self._whose[version],), version)
+            makers[version] = writes.pop(in_time - 1)
+        self._left = sorted((t for ts in self._spare.values() for t in ts), key=lambda t: -t.call)
+        for version in (gap for gap in gaps if gap not in values):
+            if not self._left or self._left[-1].call > bounds[version]:
+                seers = self.chain.readers.get(version) or [self.chain.highest()]
+                return Contradiction(PHANTOM, (seers[0],), version)
+            makers[version] = self._left.pop()
+        return None
 
-    def fill(self) -> None:
-        """Find who made the versions of which no answer tells."""
-        bounds = self._bounds()
-        gaps = [v for v in range(self._first + 1, self._top + 1) if v not in self._makers]
-        open_gaps = []
-        for version in gaps:
-            able = [t for t in self._maybe.get(version, ()) if self._can(t, version, bounds)]
-            if able:
-                self._makers[version] = able[0]
-            else:
-                open_gaps.append(version)
-        self.is_free = bool(open_gaps)
-        for version in open_gaps:
-            if version in self._values:
-                self._take(version, bounds[version], self._spare.get(tag(self._values[version])))
-        left = sorted((t for ts in self._spare.values() for t in ts), key=lambda t: t.call)
-        later = iter(left)
-        for version in open_gaps:
-            if version not in self._values and self.wrong is None:
-                task = next(later, None)
-                self._make(version, task if task and task.call <= bounds[version] else None)
-        self._left = list(later)
-        self.is_free = self.is_free or bool(self._left)
-
-    def _bounds(self) -> dict[int, int]:
-        """By when each version was there, at the latest."""
-        bounds, bound = {}, FOREVER
-        for version in range(self._top, self._first, -1):
-            seen = [t.ret for t in self._seers.get(version, ())]
-            bound = min([bound, *seen])
-            bounds[version] = bound
-            if version in self._makers:
-                bound = bounds[version] = min(bound, self._makers[version].ret)
-        return bounds
-
-    def _can(self, task: Task, version: int, bounds: dict[int, int]) -> bool:
-        is_told = version in self._values
-        fits = not is_told or same(self._values[version], task.written)
-        return fits and task.call <= bounds[version]
-
-    def _take(self, version: int, bound: int, writes: list[Task] | None) -> None:
-        """Take the last of the writes called by rank `bound` as the one that made a version."""
-        place = bisect_right(writes or (), bound, key=lambda t: t.call)
-        self._make(version, writes.pop(place - 1) if writes and place else None)
-
-    def _make(self, version: int, task: Task | None) -> None:
-        if task is not None:
-            self._makers[version] = task
-        else:
-            whose = self._whose.get(version)
-            seer = next(iter(self._seers.get(version, ())), None)
-            self._blame(PHANTOM, version, whose or seer or self._highest())
-
-    def chain(self) -> Chain:
-        """All versions as places from 0 up."""
-        first = self._first
-        makers = {v - first: task for v, task in self._makers.items()}
-        return Chain(makers, {v - first: tasks for v, tasks in self._seers.items()})
-
-    def refuse(self) -> Violation | None:
-        """A refusal that says nothing but that the version differed, where it did not; None if all
-        can be placed. `fill` must have been done, and the order be right."""
-        if not any(self._first <= version for version in self._refused):
-            return None
-        bounds = self._bounds()
-        begun, low, version = [-1], -1, self._first
-        while True:
+    def refuse(self) -> Contradiction | None:
+        """Part 4: a refusal that says nothing but that the version differed, where it did not; None
+        if all can be placed. `fill` must have been done, and the order be right."""
+        chain, top = self.chain, self.chain.top()
+        begun, low, version = [-1], -1, chain.first
+        while self._refused:
             refused = self._refused.get(version, ())
             begun = _useful(begun, refused)
-            over = [_over(x, refused) for x in begun]
-            if version >= self._top:
-                if over[-1] == FOREVER or not refused:
-                    return None
-                if not self._more(version + 1):
-                    return self._impossible_refusal(version, begun[-1])
-            low = max([low, *(t.call for t in self._seers.get(version, ()))])
-            low = max(low, self._makers[version + 1].call)
-            bound = bounds.get(version + 1, FOREVER)
+            if version >= top and _over(begun[-1], refused) == FOREVER:
+                break
+            if version >= top and not self._more(version + 1):
+                return self._impossible_refusal(version, begun[-1])
+            seers = chain.readers.get(version, ())
+            low = max(low, chain.writers[version + 1].call, *(t.call for t in seers))
+            calls = [t.call for t in self._refused.get(version + 1, ())]
             starts = set()
-            for x, end in zip(begun, over, strict=True):
-                earliest, last = max(x, low), min(bound, end)
-                calls = [t.call for t in self._refused.get(version + 1, ())]
+            for x in begun:
+                earliest = max(x, low)
+                last = min(self._bounds.get(version + 1, FOREVER), _over(x, refused))
                 starts |= {y for y in (earliest, *calls) if earliest <= y < last}
             if not starts:
                 return self._impossible_refusal(version, begun[-1])
             begun, version = sorted(starts), version + 1
+        return None
 
     def _more(self, version: int) -> bool:
         """Let one version more be made, by what was called first."""
-        able = [*self._maybe.get(version, ())[:1], *self._left[:1]]
+        able = [*self._maybe.get(version, ())[:1], *self._left[-1:]]
         if not able:
             return False
-        task = self._makers[version] = min(able, key=lambda t: t.call)
-        if self._left and task is self._left[0]:
-            self._left.pop(0)
+        task = self.chain.writers[version] = min(able, key=lambda t: t.call)
+        if self._left and task is self._left[-1]:
+            self._left.pop()
         return True
 
-    def _impossible_refusal(self, version: int, begun: int) -> Violation:
+    def _impossible_refusal(self, version: int, begun: int) -> Contradiction:
         """The refusal that returned first of those called after a version began; else one that
-        kept an earlier version from being there."""
+        kept an earlier version from being there. UNSURE if there are writes without an answer."""
+        if self._spare:
+            return UNSURE
         late = [t for t in self._refused.get(version, ()) if t.call > begun]
         some = late or [t for ts in self._refused.values() for t in ts]
-        return Violation(REFUSED, (min(some, key=lambda t: t.ret),), version)
+        return Contradiction(REFUSED, (min(some, key=lambda t: t.ret),), version)
 
 
-def _version_made(task: Task) -> int | None:
-    """The version that a change makes, None where that is not known."""
-    if task.f == "cas":
-        version: int = task.value[0] + 1
-        return version
-    return version_in(task.result)
-
-
-def _is_own(task: Task, version: int) -> bool:
-    """Whether a change's answer is one that it can give."""
-    answered = version_in(task.result)
-    fits = not is_pair(task.result) or same(task.result[0], task.written)
-    return fits and answered in (None, version)
+def _version(task: Task) -> int | None:
+    """The version that an operation made or saw, None where that is not known."""
+    version: int | None = task.value[0] + 1 if task.f == "cas" else version_in(task.result)
+    return version
 
 
 def _over(begun: int, refused: Sequence[Task]) -> int:

@@ -89,10 +89,10 @@ def _tell_exact(
         story = TELL[fit.name](history, found, last)
         ats = {task.at for task in story.core}
         alone = [task for task in tasks if task.at in ats]
-        again = fit.judge.violation(model, alone, end)
-    elif values and (found := unique_values.violation(values, end)):
-        story = registers.tell(history, values, found, last)
-        alone = unique_values.standalone(values, found, end)
+        again: Any = fit.judge.violation(model, alone, end)
+    elif values and (conflict := unique_values.violation(values, end)):
+        story = registers.tell(history, values, conflict, last)
+        alone = unique_values.standalone(values, conflict, end)
         story = replace(story, free=frozenset(task.at for task in alone if not task.must))
         again = (few := prepare(model, alone)) and unique_values.violation(few, FOREVER - 1)
         own = {task.at: task.value for task in story.core}

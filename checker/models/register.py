@@ -127,11 +127,11 @@ class VersionedRegister(Model):
             return state if result is UNKNOWN or same(state, result) else None
         if f == "refused":
             differs = version != value[0]
-            return state if differs and self._may_answer(state, result) else None
+            return state if differs and may_answer(state, result) else None
         if f == "cas" and version != value[0]:
             return None
         after = (value[1] if f == "cas" else value, version + 1)
-        return after if self._may_answer(after, result) else None
+        return after if may_answer(after, result) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Reads and refusals observe; what changes the value makes the next version."""
@@ -161,11 +161,12 @@ class VersionedRegister(Model):
         """ "7 at version 2"."""
         return f"{wording.value(state[0])} at version {state[1]}"
 
-    def _may_answer(self, state: Any, answer: Any) -> bool:
-        """Whether an answer may be given in this state."""
-        if answer is UNKNOWN or answer is None:
-            return True
-        return same(state, answer) if is_pair(answer) else bool(state[1] == answer)
+
+def may_answer(state: Any, answer: Any) -> bool:
+    """Whether a change or a refusal may be answered so where this is the value and its version."""
+    if answer is UNKNOWN or answer is None:
+        return True
+    return same(state, answer) if is_pair(answer) else bool(state[1] == answer)
 
 
 def version_in(answer: Any) -> int | None:

@@ -7,7 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.exact.append_only import DOUBLED, LATE, PARTED, Violation
+from weaklink.checker.exact.append_only import DOUBLED, LATE, PARTED
+from weaklink.checker.exact.prefixes import Contradiction
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
@@ -61,7 +62,7 @@ def could_be(case: Case) -> str:
     return f"; by then {least:,} had certainly been added, and {more}"
 
 
-def tell(history: History, violation: Violation, last: Task) -> Explanation:
+def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     tasks, kind = (*violation.tasks, last), violation.kind
     if kind != LATE:
@@ -75,7 +76,7 @@ def tell(history: History, violation: Violation, last: Task) -> Explanation:
     return replace(story, blamed=low) if low.f == "read" and low.must else story
 
 
-def _tell_mismatch(history: History, violation: Violation) -> str:
+def _tell_mismatch(history: History, violation: Contradiction) -> str:
     first, second = violation.tasks[0], violation.tasks[-1]
     whole, what = say(history, first).whole, wording.value(violation.value)
     if violation.kind == PARTED:
@@ -100,7 +101,7 @@ def _parting(a: Any, b: Any) -> str:
     return f"{neither}, at place {place + 1} the one has {one} and the other {other}"
 
 
-def _cycle_edges(violation: Violation) -> tuple[Edge, ...]:
+def _cycle_edges(violation: Contradiction) -> tuple[Edge, ...]:
     """Real time one way, the chain the other."""
     high, low = violation.tasks[:2]
     back = real_time(high.at, low.at)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.exact.unique_ids import Twice
+from weaklink.checker.exact.prefixes import Contradiction
 from weaklink.checker.explain.core import Explanation, explanation_of
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case
@@ -41,7 +41,7 @@ def headline(case: Case) -> str | None:
     return None if name == "leased-lock" else "the lock was granted while it was still held"
 
 
-def tell(history: History, duplicate: Twice, last: Task) -> Explanation:
+def tell(history: History, twice: Contradiction, last: Task) -> Explanation:
     """The story of an id that was given out twice."""
-    sentence = phrases.after(history, duplicate.second, duplicate.first)
-    return explanation_of((duplicate.first, duplicate.second), (), sentence, duplicate.kind)
+    first, second = twice.tasks
+    return explanation_of(twice.tasks, (), phrases.after(history, second, first), twice.kind)

@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.exact.lifetimes import EMPTY, PHANTOM, TWICE, Pair, Violation
+from weaklink.checker.exact.containers import TWICE, Disorder, Pair
+from weaklink.checker.exact.lifetimes import EMPTY
+from weaklink.checker.exact.prefixes import Contradiction
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time, real_time_edges
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
@@ -42,28 +44,28 @@ def headline(case: Case) -> str | None:
     return f"the {box} delivered {value} out of order"
 
 
-def tell(history: History, violation: Violation, last: Task) -> Explanation:
+def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
-    first, second, lives = violation.first, violation.second, violation.lives
-    if violation.kind == PHANTOM:
-        assert first is not None
-        sentence, edges = _tell_phantom(history, first, lives[0].put if lives else None)
-    elif violation.kind == TWICE:
-        assert first is not None and second is not None
-        sentence = phrases.both(history, second, first, f"it was {DONE[lives[0].put.f]} once")
-        edges = [_taken(Pair(lives[0].put, take)) for take in (first, second)]
-    else:
+    if isinstance(violation, Disorder):
+        first, lives = violation.first, violation.lives
         sentence, edges = _tell_order(history, violation), _forced(violation)
         if wild := violation.wild:
             takes = wild[0].f if len(wild) == 1 else f"{len(wild)} operations {wild[0].f}"
             sentence += f", whatever the {takes} without an answer took"
         sentence += phrases.shown_by(history, last, [first, *(pair.put for pair in lives)])
+    elif violation.kind == TWICE:
+        second, first, put = violation.tasks
+        sentence = phrases.both(history, second, first, f"it was {DONE[put.f]} once")
+        edges = [_taken(Pair(put, take)) for take in (first, second)]
+    else:
+        first = violation.tasks[0]
+        sentence, edges = _tell_phantom(history, *violation.tasks)
     story = explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
     is_named = first is not None and first.must and sentence.startswith(say(history, first).whole)
     return replace(story, blamed=first) if is_named else story
 
 
-def _tell_phantom(history: History, take: Task, put: Task | None) -> tuple[str, list[Edge]]:
+def _tell_phantom(history: History, take: Task, put: Task | None = None) -> tuple[str, list[Edge]]:
     if put is None:
         nobody = phrases.nobody(history, take.at, take.result, "put in")
         return f"{say(history, take).whole}, {nobody}", []
@@ -71,7 +73,7 @@ def _tell_phantom(history: History, take: Task, put: Task | None) -> tuple[str, 
     return phrases.too_soon(history, take, put), edges
 
 
-def _tell_order(history: History, violation: Violation) -> str:
+def _tell_order(history: History, violation: Disorder) -> str:
     """What came out of its turn, and what was in the way."""
     first, lives = violation.first, violation.lives
     values, f = [wording.value(pair.put.value) for pair in lives], lives[0].put.f
@@ -100,7 +102,7 @@ def _inside(values: Sequence[str]) -> str:
     return f"at each moment one of {wording.listed(values, 'and')} was inside"
 
 
-def _forced(violation: Violation) -> list[Edge]:
+def _forced(violation: Disorder) -> list[Edge]:
     """Real time and what was taken; and where each value was in the way as it stands, that it had
     to be gone first, or not there yet."""
     tasks = violation.tasks
@@ -122,7 +124,7 @@ def _forced(violation: Violation) -> list[Edge]:
 
 
 def _is_plain(
-    violation: Violation, first: Task, others: Sequence[Pair], pairs: set[tuple[int, int]]
+    violation: Disorder, first: Task, others: Sequence[Pair], pairs: set[tuple[int, int]]
 ) -> bool:
     """Whether the others were in the way of a take one after the other, by real time alone."""
     if violation.kind != EMPTY and first.f != "extract-min":

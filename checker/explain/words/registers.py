@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from weaklink.checker.encode.tasks import CAS, READ, REFUSED, WRITE, Task
 from weaklink.checker.encode.values import Values
 from weaklink.checker.exact import unique_values
-from weaklink.checker.exact.unique_values import Violation
+from weaklink.checker.exact.unique_values import Conflict
 from weaklink.checker.explain.core import CHAINED, Explanation, real_time
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
@@ -152,7 +152,7 @@ def _older(read: int, write: int) -> Edge:
 # a read came before the write that ended its value. The story is a cycle of them.
 
 
-def tell(history: History, values: Values, violation: Violation, last: Task) -> Explanation:
+def tell(history: History, values: Values, violation: Conflict, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     teller = _Teller(history, values, last)
     tell_of = {
@@ -183,7 +183,7 @@ class _Teller:
             tasks.append(self._last)
         return Explanation(tuple(tasks), tuple(dict.fromkeys(edges)), sentence)
 
-    def phantom(self, violation: Violation) -> Explanation:
+    def phantom(self, violation: Conflict) -> Explanation:
         """A value that was read before anybody had written it."""
         first, needs = violation.tasks[0], violation.tasks[-1]
         task = self._v.tasks[needs]
@@ -221,7 +221,7 @@ class _Teller:
             return phrases.lookalike(self._history, at, wanted)
         return f", {phrases.nobody(self._history, at, wanted, 'written')}"
 
-    def clash(self, violation: Violation) -> Explanation:
+    def clash(self, violation: Conflict) -> Explanation:
         """Compare-and-sets that exclude each other, or a refusal that contradicts itself."""
         said = [self._say(i) for i in violation.tasks]
         if violation.kind == unique_values.IMPOSSIBLE:
@@ -240,7 +240,7 @@ class _Teller:
         core = (*violation.proof, *violation.tasks)
         return self._story(core, self._reads_from(core), sentence)
 
-    def between(self, violation: Violation) -> Explanation:
+    def between(self, violation: Conflict) -> Explanation:
         """Two blocks, each before the other in real time."""
         assert violation.first is not None and violation.second is not None
         core = (*violation.proof, *violation.tasks)
@@ -281,7 +281,7 @@ class _Teller:
         """Whether this is the operation that cannot be placed, and it saw a value."""
         return self._at(i) == self._last.at and self._v.kind[i] != WRITE
 
-    def inside(self, violation: Violation) -> Explanation:
+    def inside(self, violation: Conflict) -> Explanation:
         """An operation that returned before one was called that a chain of compare-and-sets puts
         before it."""
         assert violation.first is not None
@@ -294,7 +294,7 @@ class _Teller:
             edges += [_older(self._at(earlier), self._at(i)) for i in ends]
         return self._story(core, edges, self._words((violation.first,)))
 
-    def kept(self, violation: Violation) -> Explanation:
+    def kept(self, violation: Conflict) -> Explanation:
         """A refusal of the value that was there all the time."""
         assert violation.first is not None
         early, refused = violation.first

@@ -8,7 +8,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.exact.sets import DOUBLED, LATE, LOST, PARTED, Violation
+from weaklink.checker.exact.prefixes import Contradiction
+from weaklink.checker.exact.sets import DOUBLED, LATE, LOST, PARTED
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time_edges
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
@@ -63,7 +64,7 @@ def _without(who: str, missing: Sequence[Any], done: Sequence[Any]) -> str | Non
     return f"{who} did not return {count}" if missing else None
 
 
-def tell(history: History, violation: Violation, last: Task) -> Explanation:
+def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     first, other, failed = violation.tasks[0], violation.tasks[-1], None
     if violation.kind == LOST:
@@ -82,7 +83,7 @@ def tell(history: History, violation: Violation, last: Task) -> Explanation:
     return replace(story, edges=tuple(_edges(violation, story.core)), failed=failed)
 
 
-def _tell_phantom(history: History, violation: Violation) -> tuple[str, int | None]:
+def _tell_phantom(history: History, violation: Contradiction) -> tuple[str, int | None]:
     """Say that an element was there before it was added; and the add (by `at`) that failed."""
     seers = (task for task in violation.tasks if task.f == "read" or task.result is True)
     seer = min((task for task in seers if task.f != "add"), key=lambda task: task.ret)
@@ -120,7 +121,7 @@ def _tell_late(history: History, high: Task, low: Task, last: Task) -> str:
     )
 
 
-def _tell_lost(history: History, violation: Violation, last: Task) -> str:
+def _tell_lost(history: History, violation: Contradiction, last: Task) -> str:
     removes = [task for task in violation.tasks if task.f == "remove"]
     phrase = say(history, last)
     what = wording.value(violation.tasks[0].value)
@@ -130,7 +131,7 @@ def _tell_lost(history: History, violation: Violation, last: Task) -> str:
     return f"{phrase.whole}, which no order of the {several} that bear on it allows"
 
 
-def _edges(violation: Violation, tasks: tuple[Task, ...]) -> list[Edge]:
+def _edges(violation: Contradiction, tasks: tuple[Task, ...]) -> list[Edge]:
     """Real time, without what follows from the rest, and what answers say of the adds."""
     edges = real_time_edges(violation.tasks)
     for add in tasks:
@@ -141,7 +142,7 @@ def _edges(violation: Violation, tasks: tuple[Task, ...]) -> list[Edge]:
             is_there = _is_there(task, add)
             if is_there:
                 edges.append(Edge(add.at, task.at, "seen", what))
-            elif is_there is False and violation.whole:
+            elif is_there is False and violation.kind != LOST:
                 edges.append(Edge(task.at, add.at, "unseen", f"did not find {what}"))
     return edges
 

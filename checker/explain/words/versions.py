@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import append_only
-from weaklink.checker.exact.versioned import MISTOLD, PARTED, REFUSED, Violation
+from weaklink.checker.exact.prefixes import Contradiction
+from weaklink.checker.exact.versioned import MISTOLD, PARTED, REFUSED
 from weaklink.checker.explain.core import Explanation, explanation_of
 from weaklink.checker.explain.words import counters_and_lists, phrases
 from weaklink.checker.explain.words.phrases import Case, say
@@ -25,17 +26,17 @@ def headline(case: Case) -> str | None:
     }.get(case.story.kind)
 
 
-def tell(history: History, violation: Violation | append_only.Violation, last: Task) -> Explanation:
+def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
-    if isinstance(violation, append_only.Violation):
+    if violation.kind == append_only.LATE:
         return counters_and_lists.tell(history, violation, last)
     sentence = _words(history, violation, last)
     return explanation_of((*violation.tasks, last), (), sentence, violation.kind)
 
 
-def _words(history: History, violation: Violation, last: Task) -> str:
+def _words(history: History, violation: Contradiction, last: Task) -> str:
     said = [say(history, task).whole for task in violation.tasks]
-    version = f"version {violation.version}"
+    version = f"version {violation.value}"
     if violation.kind == MISTOLD:
         answer = wording.value(violation.tasks[0].result)
         return f"{said[0]} with {answer}, though it can only have made {version}"
@@ -48,7 +49,7 @@ def _words(history: History, violation: Violation, last: Task) -> str:
     if violation.kind == REFUSED:
         return f"{said[0]}, though the version cannot have been another one all that time"
     task = violation.tasks[0] if violation.tasks[0].must else last
-    by, missing = "", violation.version
+    by, missing = "", violation.value
     if task.f != "read" and version_in(task.result) is not None:
         by = f" with {wording.value(task.result)}"
         missing -= version_in(task.result) == missing  # which it made itself

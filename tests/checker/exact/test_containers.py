@@ -14,7 +14,7 @@ from tests.seeds import Seeds
 from weaklink import UNKNOWN, check
 from weaklink.checker.encode.tasks import Task, until
 from weaklink.checker.exact import registry
-from weaklink.checker.exact.containers import Monitor
+from weaklink.checker.exact.containers import Disorder, Monitor
 from weaklink.checker.exact.registry import PRIORITY_QUEUE, QUEUE, STACK
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
 from weaklink.checker.search.common import Meter, Scan, finished
@@ -114,7 +114,7 @@ def test_what_a_monitor_says_of_many_values_is_borne_out(name: str, seeds: Seeds
             bad += 1
             violation = monitor.violation(model, tasks, end)
             assert violation is not None
-            assert len(violation.lives) < 20
+            assert not isinstance(violation, Disorder) or len(violation.lives) < 20
             assert not is_legal(model, until(violation.tasks, end)), str(tasks)
     assert found > seeds.cases / 2
     assert 0.1 < bad / seeds.cases < 0.8

@@ -119,7 +119,7 @@ def test_a_core_that_was_made_smaller_has_the_writes_of_its_compare_and_sets() -
     assert sorted(str(task.result) for task in core) == ["(4, 5)", "(6, 7)", "4", "5", "6"]
 
 
-def violation_of(tasks: list[Task]) -> unique_values.Violation | None:
+def violation_of(tasks: list[Task]) -> unique_values.Conflict | None:
     values = prepare(CasRegister(), tasks)
     assert values is not None
     return unique_values.violation(values, FOREVER - 1)
