@@ -68,7 +68,7 @@ class Transactions:
     def check(self, history: History, budget: Budget) -> Result:
         """Valid, invalid with the reads or the cycles that rule the level out, or unknown."""
         try:
-            asked = parts(history)
+            asked = replace(parts(history), is_lenient=bool(self._allowed))
             if self._initial is None:
                 return self._judged(history, asked, budget)
             if asked.over_lists and (len(asked.elements) or asked.is_write.any()):

@@ -22,6 +22,7 @@ from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.history import Call, History
+from weaklink.harness.op import FAIL, TYPES
 
 MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
 MOST_SHOWN = 6  # elements of a list, the newest
@@ -99,7 +100,8 @@ class Explanation:
         writer = int(parts.txn[other]) if other >= 0 else reader
         value = _value(self._parts.told(read), *([flaw.at] if flaw.at >= 0 else []))
         before = _value(self._parts.told(other)) if other >= 0 else ""
-        element = _value(self._parts.told(read)[flaw.at] if flaw.at >= 0 else self._last(read))
+        last = self._last(read, is_sound=flaw.name == "G1b")
+        element = _value(self._parts.told(read)[flaw.at] if flaw.at >= 0 else last)
         text = f"{self._name(reader)} read {self._key(key)} as {value}, "
         if parts.over_lists and flaw.name in WRITTEN:
             text += f"with {element}, "
@@ -292,16 +294,23 @@ class Explanation:
         wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
         for read in self._parts.of(reader):
             if self._parts.key[read] == key and not self._parts.is_write[read]:
-                element = self._last(read)
+                element = self._last(read, is_sound=True)
                 if name_of(element) in wrote:
                     return _value(self._parts.told(read)), _value(element)
         raise AssertionError("no such read")
 
-    def _last(self, read: int) -> Any:
-        """The last thing that others had done to a key when it was read; None: nothing."""
-        if not self._parts.over_lists:
-            return self._parts.told(read)
-        return (self._others(read) or [None])[-1]
+    def _last(self, read: int, *, is_sound: bool) -> Any:
+        """The last thing that others had done to a key when it was read; None: nothing. If it
+        `is_sound`, another transaction committed it."""
+        parts = self._parts
+        if not parts.over_lists:
+            return parts.told(read)
+        if not is_sound:
+            return (self._others(read) or [None])[-1]
+        counts = (parts.outcome[parts.txn] != TYPES.index(FAIL)) & (parts.txn != parts.txn[read])
+        writes = np.flatnonzero(counts & parts.is_write & (parts.key == parts.key[read]))
+        done = {name_of(parts.told(i)) for i in writes.tolist()}
+        return next((one for one in reversed(self._others(read)) if name_of(one) in done), None)
 
     def _others(self, read: int) -> Sequence[Any]:
         """A list without what its reader had appended itself."""

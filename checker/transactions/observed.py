@@ -134,9 +134,7 @@ class _Reader:
                 at = np.arange(parts.size[read] + 1).clip(max=parts.size[read] - 1)
                 same, values = np.full(len(at), read), parts.elements[parts.value[read] + at]
                 self._writes(same, self._versions(same, values), at)
-            reads, size = shown.reads, shown.size
-            last = parts.elements[parts.value[reads] + size - 1] if len(parts.elements) else 0
-            rows = self._last(reads, np.where(size > 0, last, 0))
+            rows = self._last(*self._ends(shown.reads, shown.size))
         else:
             rows = self._last(reads, parts.value[reads])
         final = np.flatnonzero(parts.is_write & (after < 0) & self.happened[parts.txn])
@@ -172,6 +170,25 @@ class _Reader:
             self._flaw("partial-append", reads[i], previous[i], at[i])
         is_line = is_there & np.isin(reads, shown.lines)
         return key[reads[is_line]], txn[writes[is_line]]
+
+    def _ends(self, reads: Column, size: Column) -> tuple[Column, Column]:
+        """These reads of lists, and their last elements. Where anomalies are allowed, a list that
+        ends with what nobody else committed comes twice: also with the last element that was."""
+        parts = self.parts
+
+        def ends(size: Column) -> tuple[Column, Column]:
+            last = parts.elements[parts.value[reads] + size - 1] if len(parts.elements) else 0
+            last = np.where(size > 0, last, 0)
+            writes = find(self.done, self._versions(reads, last))
+            return last, (size > 0) & ((writes < 0) | (parts.txn[writes] == parts.txn[reads]))
+
+        last, is_odd = ends(size)
+        is_odd &= parts.is_lenient
+        every, reads, size = reads, reads[is_odd], size[is_odd]
+        while (left := ends(size))[1].any():
+            size = size - left[1]
+        places = np.flatnonzero(is_odd)
+        return np.insert(every, places, reads), np.insert(last, places, left[0])
 
     def _last(self, reads: Column, values: Column) -> tuple[Column, Column, Column]:
         """Reader, key and writer of the reads that are of others."""

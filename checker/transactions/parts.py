@@ -47,7 +47,8 @@ class Parts(Struct, frozen=True):
     value, below `values`, 0 being null. Where keys hold lists (`over_lists`) a read has the place
     of its first element among all `elements`, which are such numbers, and how many it has (`size`).
     `told` gives the value at such a place as it stands in the history. `first` has
-    what each key holds at first, where that is not null: then number 0 stands for it.
+    what each key holds at first, where that is not null: then number 0 stands for it. If
+    `is_lenient`, a list is also judged without the elements at its end that nobody else committed.
     """
 
     at: Column
@@ -67,6 +68,7 @@ class Parts(Struct, frozen=True):
     names: Sequence[Any]
     over_lists: bool
     first: Sequence[Any] = ()
+    is_lenient: bool = False
 
     def __len__(self) -> int:
         return len(self.at)

@@ -112,6 +112,20 @@ def test_a_read_that_is_allowed_to_differ_makes_no_cycle() -> None:
     assert Transactions(allow=["unrepeatable"]).check(twice, Unlimited()).verdict == "valid"
 
 
+@pytest.mark.parametrize(
+    ("allow", "odd"), [("phantom", "89"), ("G1a", "7"), ("future-read", "6 ax6")]
+)
+@pytest.mark.parametrize(("seen", "verdict"), [("", "invalid"), ("1", "invalid"), ("12", "valid")])
+def test_an_element_that_is_allowed_hides_no_stale_read(
+    allow: str, odd: str, seen: str, verdict: str
+) -> None:
+    before = t(0, 1, 2, "ax1"), t(0, 3, 4, "ax2"), t(1, 1, 2, "ax7", "fail")
+    lists = txns(*before, t(2, 5, 6, f"rx{seen}{odd}"))
+    result = Transactions(allow=allow).check(lists, Unlimited())
+    assert result.verdict == verdict and allow in result.data["allowed"]
+    assert all(name.endswith("-realtime") for name in result.data["names"])
+
+
 def test_whatever_is_read_an_anomaly_that_is_allowed_is_not_told() -> None:
     for seed in SEEDS:
         rng = Random(seed)
