@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import os
 import pickle
-import selectors
 import subprocess
 import sys
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from multiprocessing.connection import Connection, wait
 from types import MappingProxyType
-from typing import BinaryIO
+from typing import Any
 
 from msgspec import Struct
 
@@ -59,14 +58,14 @@ class Job(Struct, frozen=True):
 class Message(Struct, frozen=True):
     """What a worker found: keys that were decided; in the last message how far the others came, and
     why they are not decided. `failed` says why nothing could be done at all, `compiling` that a
-    kernel begins to be compiled (true), or has been."""
+    kernel is compiled until the next message."""
 
     verdicts: dict[int, KeyVerdict]
     is_last: bool = False
     reached: dict[int, Reached] = {}
     stopped: str | None = None
     failed: str | None = None
-    compiling: bool | None = None
+    compiling: bool = False
 
 
 def patience() -> Budget:
@@ -111,41 +110,31 @@ class Workers:
             self.failed = f"{type(error).__name__}: {error}"
             return
         with ExitStack() as stack:
-            workers = [
-                stack.enter_context(working(order, "weaklink.checker.decide.workers"))
-                for order in orders
-            ]
-            self._listen(workers, budget)
+            module = "weaklink.checker.decide.workers"
+            self._listen([stack.enter_context(working(it, module)) for it in orders], budget)
 
     def _listen(self, workers: Sequence[subprocess.Popen[bytes]], budget: Budget) -> None:
         """Hear all workers out; those that say nothing long after the budget is spent are left."""
-        heard = {worker: bytearray() for worker in workers}
-        compiled: dict[subprocess.Popen[bytes], ExitStack] = defaultdict(ExitStack)
+        pipes: dict[Any, Any] = {_pipe(worker.stdout): worker for worker in workers}
+        compiled = {pipe: ExitStack() for pipe in pipes}  # which this process tells the user
         waited = 0.0
-        with selectors.DefaultSelector() as selector:
-            for worker in workers:
-                assert worker.stdout is not None
-                selector.register(worker.stdout, selectors.EVENT_READ, worker)
-            while selector.get_map() and waited < GRACE:
-                for key, _ in selector.select(LOOK_EVERY):
-                    data = os.read(key.fd, 1 << 20)
-                    heard[key.data] += data
-                    is_over = not data
-                    for message in _messages(heard[key.data]):
-                        if message.compiling:  # which this process tells the user
-                            compiled[key.data].enter_context(compiling())
-                        elif message.compiling is False:
-                            compiled[key.data].close()
-                        self._take(message)
-                        is_over = is_over or message.is_last
-                    if is_over:
-                        compiled[key.data].close()
-                        selector.unregister(key.fileobj)
-                    if not data:
-                        self._stop(f"a worker process ended by itself ({key.data.wait()})")
-                if why := budget.expired():
-                    waited += LOOK_EVERY
-                    self._stop(why)
+        while pipes and waited < GRACE:
+            ready: list[Any] = wait(pipes, LOOK_EVERY)
+            for pipe in ready:
+                try:
+                    message = pipe.recv()
+                except (EOFError, OSError):
+                    why = f"a worker process ended by itself ({pipes[pipe].wait()})"
+                    message = Message({}, True, stopped=why)
+                compiled[pipe].close()
+                if message.compiling:
+                    compiled[pipe].enter_context(compiling())
+                self._take(message)
+                if message.is_last:
+                    del pipes[pipe]
+            if spent := budget.expired():
+                waited += 0 if ready else LOOK_EVERY
+                self.stopped = self.stopped or spent
 
     def _take(self, message: Message) -> None:
         for place, verdict in message.verdicts.items():
@@ -154,11 +143,7 @@ class Workers:
         for place, reached in message.reached.items():
             self.reached[place] = max(self.reached[place], reached, key=lambda r: r.proved)
         self.failed = self.failed or message.failed
-        if message.stopped:
-            self._stop(message.stopped)
-
-    def _stop(self, why: str) -> None:
-        self.stopped = self.stopped or why
+        self.stopped = self.stopped or message.stopped
 
 
 def share(keys: Mapping[int, Sequence[Task]], jobs: int) -> list[dict[int, Sequence[Task]]]:
@@ -172,49 +157,25 @@ def share(keys: Mapping[int, Sequence[Task]], jobs: int) -> list[dict[int, Seque
     return parts
 
 
-def _messages(data: bytearray) -> Iterator[Message]:
-    """The messages that are there in full; they are taken out of the data."""
-    while len(data) >= 8:
-        end = 8 + int.from_bytes(data[:8], "big")
-        if len(data) < end:
-            return
-        message: Message = pickle.loads(data[8:end])
-        del data[:end]
-        yield message
-
-
-# What runs in each process.
+def _pipe(file: Any) -> Connection:
+    """A pipe that carries whole messages."""
+    return Connection(os.dup(file.fileno()))
 
 
 def main() -> None:
-    """Do the job that the standard input holds."""
-    out = sys.stdout.buffer
+    """Do the job that the standard input holds, and tell of the keys one by one."""
+    send = _pipe(sys.stdout).send
     sys.stdout = sys.stderr  # a model of the user's that prints is not to break the messages
-    tell_compiling(lambda is_on: send(out, Message({}, compiling=is_on)))
+    tell_compiling(lambda is_on: send(Message({}, compiling=is_on)))
     try:
         job = pickle.load(sys.stdin.buffer)
-        send(out, work(job, out))
+        works = deciding(job.model, job.keys)
+        rounds = Rounds(works, job.memory, lambda place, verdict: send(Message({place: verdict})))
+        rounds.run(budget_after(job.spent, job.end, job.limit, job.memory))
+        send(Message({}, True, rounds.reached, rounds.stopped))
     except BrokenPipeError:
         return  # nobody waits for it any more
     except MemoryError:
-        send(out, Message({}, True, stopped="the machine has no more memory"))
+        send(Message({}, True, stopped="the machine has no more memory"))
     except Exception as error:  # such as a model that only the other process has
-        send(out, Message({}, True, failed=f"{type(error).__name__}: {error}"))
-
-
-def work(job: Job, out: BinaryIO) -> Message:
-    """Decide keys and say so one by one; the last message."""
-
-    def report(place: int, verdict: KeyVerdict) -> None:
-        send(out, Message({place: verdict}))
-
-    rounds = Rounds(deciding(job.model, job.keys), job.memory, report)
-    rounds.run(budget_after(job.spent, job.end, job.limit, job.memory))
-    return Message({}, True, rounds.reached, rounds.stopped)
-
-
-def send(out: BinaryIO, message: Message) -> None:
-    """Write a message with its length in front."""
-    data = pickle.dumps(message)
-    out.write(len(data).to_bytes(8, "big") + data)
-    out.flush()
+        send(Message({}, True, failed=f"{type(error).__name__}: {error}"))
