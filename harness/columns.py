@@ -76,9 +76,9 @@ class HistoryColumns(Struct, frozen=True):
 
     def tied(self) -> dict[int, int]:
         """The time of each line that shares it with another."""
-        is_same = self.time[1:] == self.time[:-1]
-        lines = np.flatnonzero(np.append(is_same, False) | np.append(False, is_same))
-        return dict(zip(lines.tolist(), self.time[lines].tolist(), strict=True))
+        firsts = (self.time[1:] == self.time[:-1]).nonzero()[0]
+        times = zip(firsts.tolist(), self.time[firsts].tolist(), strict=True)
+        return {line: time for first, time in times for line in (first, first + 1)}
 
     def has_ok(self) -> bool:
         """Whether any operation of a client was answered ok."""

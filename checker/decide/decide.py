@@ -21,7 +21,7 @@ from weaklink.checker.model import Model, as_model
 from weaklink.checker.models.queue import Stack
 from weaklink.checker.search.all_stacks import all_stacks
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
-from weaklink.checker.search.common import Meter, Progress, Scan, Search, Steps
+from weaklink.checker.search.common import Meter, Progress, Scan, Search
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
 from weaklink.checker.search.state_table import MOST_ENTRIES
@@ -72,12 +72,10 @@ def decide(
 def _of_puts(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
     """A queue, a stack or a list, which have too many states for a table. Only a stack can have
     too many places for the search by answers, so another search takes turns with that."""
-    answers = Answers(model, tasks)
-    searches = [_named("by answers", by_answers(answers, meter, progress), answers, tasks)]
+    searches = {"by answers": by_answers(Answers(model, tasks), progress)}
     if type(model) is Stack:
-        scan = Scan(model, tasks)
-        searches.append(_named("all stacks", all_stacks(scan, meter, progress), scan, tasks))
-    return _in_turn(searches, meter)
+        searches["all stacks"] = all_stacks(Scan(model, tasks), progress)
+    return _in_turn(searches, tasks, meter)
 
 
 def _of_states(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
@@ -88,11 +86,8 @@ def _of_states(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> 
     if _pays(spent) and (search := _compiled(model, tasks, meter, progress, most_asked)):
         return (yield from search)
     scan = Scan(model, tasks)
-    searches = [
-        _named("frontier", frontier(scan, meter, progress), scan, tasks),
-        _named("depth-first", depth_first(scan, meter, progress), scan, tasks),
-    ]
-    with closing(_in_turn(searches, meter)) as turns:
+    searches = {"frontier": frontier(scan, progress), "depth-first": depth_first(scan, progress)}
+    with closing(_in_turn(searches, tasks, meter)) as turns:
         stuck = 0  # turns without progress: a search that is stuck tends to stay so as long again
         while not _pays(A_TURN * stuck) or spent < AN_ENTRY * MOST_ENTRIES:
             proved = progress.proved
@@ -124,28 +119,29 @@ def _compiled(
 
     if (steps := laid_out(model, tasks, most_asked)) is None:
         return None
-    return _named(COMPILED, climb(model, steps, meter, progress), steps, tasks)
+    return _in_turn({COMPILED: climb(model, steps, meter, progress)}, tasks, meter)
 
 
-def _in_turn(searches: list[Deciding], meter: Meter) -> Deciding:
-    """The searches in turn, a slice each. When memory is short the first goes on alone."""
+def _in_turn(searches: dict[str, Search], tasks: Tasks, meter: Meter) -> Deciding:
+    """Searches by their names, in turn, a slice each. The meter counts what they hold. When memory
+    is short the first goes on alone."""
+    held = dict.fromkeys(searches, 0)
     try:
         while True:
-            for search in searches:
-                if verdict := _slice(search):
-                    return verdict
+            for name, search in searches.items():
+                try:
+                    count = next(search)
+                except StopIteration as stop:
+                    return verdict_of(tasks, stop.value, name)
+                meter.held, held[name] = meter.held + count - held[name], count
             if meter.full and len(searches) > 1:
-                searches.pop().close()
+                meter.held -= held.popitem()[1]
+                searches.popitem()[1].close()
             yield
     finally:
-        for search in searches:
+        meter.held -= sum(held.values())
+        for search in searches.values():
             search.close()
-
-
-def _named(name: str, search: Search, steps: Steps, tasks: Tasks) -> Deciding:
-    """A search over these steps, whose verdict has this name."""
-    decision = yield from search
-    return verdict_of(tasks, None if decision.valid else steps.ends(decision.step), name)
 
 
 def verdict_of(tasks: Tasks, end: int | None, algorithm: str) -> KeyVerdict:

@@ -83,8 +83,8 @@ def number_of(row: tuple[int, ...], count: int, known: Any, rows: Ints, spots: I
         return number
     width, mask, mixed = len(row), len(spots) - 1, 0
     for i in range(width):
-        mixed = mixed * ODD ^ row[i]
-    spot, number = hash((mixed,)) & mask, -1
+        mixed = mixed * ODD + row[i]
+    spot, number = (mixed ^ mixed >> 32) * ODD >> 32, -1
     while number < 0:  # with a `return` in it, Numba would count references in every call
         spot = (spot + 1) & mask
         number = spots[spot]

@@ -165,7 +165,9 @@ def classify(lines: Lines, meaning: Meaning, found: Classified) -> tuple[int, ..
             continue
         if end == ANSWERED:
             oks += 1
-            c, d = (NULL, ABSENT) if fs[word + ANSWER] == IGNORED else (a_of[j], b_of[j])
+            c, d = a_of[j], b_of[j]
+            if fs[word + ANSWER] == IGNORED:
+                c, d = NULL, ABSENT
         elif end == FAILED:
             f, c, d = fs[word + REFUSED], seen_a[j], seen_b[j]
             if f < 0 or not tells[2 * error_of[j] + (c != ABSENT)]:

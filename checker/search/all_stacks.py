@@ -14,15 +14,7 @@ from collections.abc import Generator, Hashable
 from typing import Any
 
 from weaklink.checker.model import UNKNOWN, tag
-from weaklink.checker.search.common import (
-    SLICE,
-    VALID_DECISION,
-    Decision,
-    Meter,
-    Progress,
-    Scan,
-    Search,
-)
+from weaklink.checker.search.common import SLICE, Progress, Scan, Search
 
 NONE, EMPTY = 0, 1  # the set of no stack, and that of the empty stack alone
 
@@ -50,8 +42,8 @@ class Sets:
             return list(tops.values())
         return [tops[tag(result)]] if tag(result) in tops else []
 
-    def union(self, a: int, b: int) -> Generator[None, None, int]:
-        """The stacks of both sets. Yields now and then; a loop, since stacks may be deep."""
+    def union(self, a: int, b: int) -> Generator[int, None, int]:
+        """The stacks of both sets. Yields as a search does. A loop, since stacks may be deep."""
         todo = [(a, b)]
         while (known := self._known(a, b)) is None:
             one, other = (self.tops[s] for s in todo[-1])
@@ -62,7 +54,7 @@ class Sets:
                 continue
             self._unions[todo.pop()] = self._number(below)
             if len(self._unions) % SLICE == 0:
-                yield
+                yield len(self)
         return known
 
     def _known(self, a: int, b: int) -> int | None:
@@ -75,41 +67,33 @@ class Sets:
         return number
 
 
-def all_stacks(scan: Scan, meter: Meter, progress: Progress | None = None) -> Search:
+def all_stacks(scan: Scan, progress: Progress) -> Search:
     """Search for a contradiction, from return to return."""
     sets, front = Sets(), {0: EMPTY}
-    spent = held = 0
-    try:
-        for k in range(len(scan.returns)):
-            view = scan.view(k)
-            groups = [(group.bits, group.c) for group in view.updates]
-            groups += [((bit,), c) for bit, c in view.observers]
-            levels: dict[int, dict[int, int]] = defaultdict(dict)  # by how many are done
-            for done, s in front.items():
-                levels[done.bit_count()][done] = s
-            front = {}
-            while levels:
-                count = min(levels)
-                for done, s in levels.pop(count).items():
-                    if done & view.bit:
-                        front[done & ~view.bit] = s
-                        continue
-                    for bits, c in groups:
-                        bit = next((bit for bit in bits if not done & bit), 0)
-                        for after in sets.after(s, *scan.table.classes[c]) if bit else ():
-                            level = levels[count + 1]
-                            level[done | bit] = yield from sets.union(
-                                level.get(done | bit, NONE), after
-                            )
-                    spent += 1
-                    if spent % SLICE == 0:
-                        size = len(sets) + len(front) + sum(map(len, levels.values()))
-                        held, meter.held = size, meter.held + size - held
-                        yield
-            if not front:
-                return Decision(k)
-            if progress is not None:
-                progress.passed(scan, k + 1)
-    finally:
-        meter.held -= held
-    return VALID_DECISION
+    spent = 0
+    for k in range(len(scan.returns)):
+        view = scan.view(k)
+        groups = [(group.bits, group.c) for group in view.updates]
+        groups += [((bit,), c) for bit, c in view.observers]
+        levels: dict[int, dict[int, int]] = defaultdict(dict)  # by how many are done
+        for done, s in front.items():
+            levels[done.bit_count()][done] = s
+        front = {}
+        while levels:
+            count = min(levels)
+            for done, s in levels.pop(count).items():
+                if done & view.bit:
+                    front[done & ~view.bit] = s
+                    continue
+                for bits, c in groups:
+                    bit = next((bit for bit in bits if not done & bit), 0)
+                    for after in sets.after(s, *scan.table.classes[c]) if bit else ():
+                        level, more = levels[count + 1], done | bit
+                        level[more] = yield from sets.union(level.get(more, NONE), after)
+                spent += 1
+                if spent % SLICE == 0:
+                    yield len(sets) + len(front) + sum(map(len, levels.values()))
+        if not front:
+            return scan.ends(k)
+        progress.passed(scan, k + 1)
+    return None

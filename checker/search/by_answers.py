@@ -40,15 +40,7 @@ from msgspec.structs import replace
 from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.model import UNKNOWN, Model, tag
 from weaklink.checker.models.queue import AppendList, FifoQueue, PriorityQueue, Stack, order
-from weaklink.checker.search.common import (
-    SLICE,
-    VALID_DECISION,
-    Decision,
-    Meter,
-    Progress,
-    Scan,
-    Search,
-)
+from weaklink.checker.search.common import SLICE, Progress, Scan, Search
 
 PUTS = {FifoQueue: "enqueue", Stack: "push", PriorityQueue: "insert", AppendList: "append"}
 TOP = 6  # places that agree in so many of their newest puts are likely to fail alike
@@ -194,37 +186,33 @@ class Answers(Scan):
         return Place(k, done, waiting, used, listed)
 
 
-def by_answers(scan: Answers, meter: Meter, progress: Progress | None = None) -> Search:
+def by_answers(scan: Answers, progress: Progress) -> Search:
     """Search for an order. A place is visited again only at an earlier time."""
-    progress = progress or Progress()
     levels: list[list[Any]] = [[(-1, scan.first())]]  # heaps of (rank ..., time, place)
     seen: dict[Place, int] = {}
     alike: Counter[Hashable] = Counter()
     deepest = spent = held = 0
-    try:
-        for heap, following in _sweeps(levels):
-            *_, now, place = heappop(heap)
-            if place.step == len(scan.returns):
-                return VALID_DECISION
-            deepest = max(deepest, place.step)
-            progress.passed(scan, place.step)
-            progress.looked(scan, place.step, len(heap))
-            size = 1 + (len(place.waiting) + len(place.listed)) // 32
-            for after, t in scan.moves(place, now):
-                spent += size
-                if t < seen.get(after, FOREVER):
-                    seen[after] = t
-                    top = after.step, after.done, after.used, after.waiting[-TOP:]
-                    alike[top] += 1
-                    held, meter.held = held + size, meter.held + size
-                    heappush(following, (alike[top], *scan.cost(after, t), held, t, after))
-            spent += 1
-            if spent >= SLICE:
-                spent = 0
-                yield
-    finally:
-        meter.held -= held
-    return Decision(deepest)
+    for heap, following in _sweeps(levels):
+        *_, now, place = heappop(heap)
+        if place.step == len(scan.returns):
+            return None
+        deepest = max(deepest, place.step)
+        progress.passed(scan, place.step)
+        progress.looked(scan, place.step, len(heap))
+        size = 1 + (len(place.waiting) + len(place.listed)) // 32
+        for after, t in scan.moves(place, now):
+            spent += size
+            if t < seen.get(after, FOREVER):
+                seen[after] = t
+                top = after.step, after.done, after.used, after.waiting[-TOP:]
+                alike[top] += 1
+                held += size
+                heappush(following, (alike[top], *scan.cost(after, t), held, t, after))
+        spent += 1
+        if spent >= SLICE:
+            spent = 0
+            yield held
+    return scan.ends(deepest)
 
 
 def _sweeps(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:

@@ -23,7 +23,7 @@ import numpy as np
 
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, as_model
 from weaklink.checker.search import dive
-from weaklink.checker.search.common import VALID_DECISION, Decision, Meter, Progress, Search
+from weaklink.checker.search.common import Meter, Progress, Search
 from weaklink.checker.search.steps import MAY, MUST, Key, Steps, laid_out
 from weaklink.checker.search.walk import (
     ALL,
@@ -51,19 +51,19 @@ Easier = tuple[Walk, Any]  # a walk of an easier model, and the key's step for e
 
 
 def climb(model: Model, steps: Steps, meter: Meter, progress: Progress) -> Search:
-    """Search for an order and for a contradiction at once."""
-    key = steps.key
+    """Search for an order and for a contradiction at once. A window may find a violating prefix
+    that is not the shortest."""
     lost = None
-    if key.bits <= dive.BITS:
-        lost = dive.Dive(key)
+    if steps.key.bits <= dive.BITS:
+        lost = dive.Dive(steps.key)
         while (end := lost.go()) == dive.STOPPED:
-            yield
+            yield 0
         progress.passed(steps, lost.step)
         if end in (dive.DONE, dive.DEAD):
-            return VALID_DECISION if end == dive.DONE else Decision(lost.step)
+            return None if end == dive.DONE else steps.ends(lost.step)
         progress.looked(steps, lost.step, lost.looked)
-    decision = yield from _Climb(model, steps, meter, progress).decide(lost)
-    return decision
+    step = yield from _Climb(model, steps, meter, progress).decide(lost)
+    return None if step < 0 else steps.ends(step)
 
 
 class _Climb:
@@ -71,47 +71,41 @@ class _Climb:
     is proved linearizable; `tries` counts the climbs that died near it."""
 
     def __init__(self, model: Model, steps: Steps, meter: Meter, progress: Progress) -> None:
-        self._model = model
-        self._steps = steps
-        self._meter = meter
-        self._progress = progress
+        self._model, self._steps = model, steps
+        self._meter, self._progress, self._pace = meter, progress, Pace(meter)
         self._walk = Walk(steps.key)
         self._easier: dict[tuple[int, int], Easier | None] = {}
         self._marks = [self._walk.window(0)]
-        self._worst = -1
-        self._tries = 0
-        self._pace = Pace()
+        self._worst, self._tries = -1, 0
 
-    def decide(self, lost: dive.Dive | None) -> Search:
-        """Climb to the end, or to where it is shown that there is no order; from where a dive was
-        lost, if there was one."""
-        walk, decision = self._walk, None
+    def decide(self, lost: dive.Dive | None) -> Generator[int, None, int]:
+        """A step up to which there is no order, or -1. It begins where a dive was lost, if any."""
+        walk, step = self._walk, -1
         if lost is not None:
             self._marks += lost.marks()
-            decision = yield from self._turn(lost.step, lost.looked)
-        while decision is None and walk.step < walk.last:
+            step = yield from self._turn(lost.step, lost.looked)
+        while step < 0 and walk.step < walk.last:
             end = yield from self._climb()
             if end == DONE:
                 if walk.step > self._worst:
                     self._tries = max(0, self._tries - 1)
             elif end == DEAD and not walk.loss:
-                decision = Decision(walk.step - 1)
+                step = walk.step - 1
             else:
-                decision = yield from self._turn(walk.step - (end == DEAD), walk.spent)
-        return decision or VALID_DECISION
+                step = yield from self._turn(walk.step - (end == DEAD), walk.spent)
+        return step
 
-    def _turn(self, near: int, spent: int) -> Generator[None, None, Decision | None]:
+    def _turn(self, near: int, spent: int) -> Generator[int, None, int]:
         """After so much work did not come past this step: ask whether anything can, else go
-        back."""
+        back. Returns what `decide` does."""
         self._worst = max(self._worst, near)
         self._tries += 1
         step = yield from self._windows(self._worst, self._tries - 1, spent)
-        if step >= 0:
-            return Decision(step, step <= self._worst)
-        self._go_back()
-        return None
+        if step < 0:
+            self._go_back()
+        return step
 
-    def _climb(self) -> Generator[None, None, int]:
+    def _climb(self) -> Generator[int, None, int]:
         walk = self._walk
         is_easy = self._tries == 0
         until = min(walk.last, walk.step + (EVERY * MOST_MARKED if is_easy else EVERY))
@@ -119,15 +113,9 @@ class _Climb:
             until = self._worst + 1  # beyond it fewer may do again
         most = BASE << (2 * self._tries) if self._tries < TRIES else ALL
         try:
-            every = EVERY if is_easy else 0
-            end = yield from walk.go(until, most, CUT, self._meter, self._pace, every=every)
+            end = yield from walk.go(until, most, CUT, self._pace, every=EVERY if is_easy else 0)
             while end == FULL and self._tries >= TRIES:
-                held = self._meter.limit + 1  # there is no more to try with what memory there is
-                self._meter.held += held
-                try:
-                    yield
-                finally:
-                    self._meter.held -= held
+                yield self._meter.limit + 1  # there is no more to try with what memory there is
         finally:
             walk.tell(self._progress, self._steps)
         is_over = walk.step == walk.last if end == DONE else end == DEAD and not walk.loss
@@ -153,7 +141,7 @@ class _Climb:
             half = MOST_MARKS // 2
             self._marks[:half] = self._marks[:half:2]
 
-    def _windows(self, near: int, tries: int, spent: int) -> Generator[None, None, int]:
+    def _windows(self, near: int, tries: int, spent: int) -> Generator[int, None, int]:
         """A step at which a window that begins before step `near` dies, or -1; the more tries, the
         longer windows, and those of more models. `spent` is what the climb has looked at that died
         last: windows are not to take much longer."""
@@ -162,8 +150,7 @@ class _Climb:
             for which, make in enumerate(self._makers(apart)):
                 if (apart, which) not in self._easier:
                     self._easier[apart, which] = make()
-                    if self._pace.is_over(len(self._steps.key.class_of) >> 3):
-                        yield
+                    yield from self._pace.spend(len(self._steps.key.class_of) >> 3)
                 if (easier := self._easier[apart, which]) is None:
                     continue
                 walk, steps = easier
@@ -171,7 +158,7 @@ class _Climb:
                 until = min(walk.last, end + (BEYOND if tries > 2 else 0))
                 looks = min(LOOKS << (2 * (tries - max(1, apart))), max(LOOKS << 4, spent >> 3))
                 walk.begin(walk.window(begin))
-                outcome = yield from walk.go(until, 4 * size, JOIN, self._meter, self._pace, looks)
+                outcome = yield from walk.go(until, 4 * size, JOIN, self._pace, looks)
                 if outcome == DEAD:
                     return int(steps[walk.step - 1])
         return -1

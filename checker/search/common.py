@@ -18,24 +18,9 @@ SLICE = 512  # configurations looked at between two times that a search can be s
 BYTES_A_CONFIGURATION = 300  # measured: a tuple of ints, its place in a dict and in a heap
 
 
-class Decision(Struct, frozen=True):
-    """What a search found. `step` is the return (its place in Scan.returns) that no configuration
-    gets past: the history up to it is a violating prefix; -1 where it is valid. `shortest` is false
-    where a shorter prefix may be violating, too."""
-
-    step: int
-    shortest: bool = True
-
-    @property
-    def valid(self) -> bool:
-        """Whether the key is linearizable."""
-        return self.step < 0
-
-
-VALID_DECISION = Decision(-1)
-
-Search = Generator[None, None, Decision]  # yields after every slice, returns its decision
-
+# A search stops after every slice, and yields how many configurations it holds. It returns what an
+# exact algorithm does: the rank of a return up to which there is no order, or None if there is one.
+Search = Generator[int, None, int | None]
 
 MOST_HARD = 10  # operations that are named as those that made a key hard
 
@@ -87,7 +72,7 @@ class Progress:
         return scan.open(k)[:MOST_HARD]
 
 
-def finished(work: Generator[None, None, T]) -> T:
+def finished(work: Generator[Any, None, T]) -> T:
     """What a search returns, or any other work that stops now and then, without stopping it."""
     while True:
         try:

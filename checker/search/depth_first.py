@@ -7,58 +7,31 @@ of whole pasts.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 from typing import Any
 
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.model import Model
-from weaklink.checker.search.common import (
-    SLICE,
-    VALID_DECISION,
-    Decision,
-    Meter,
-    Progress,
-    Scan,
-    Search,
-)
+from weaklink.checker.search.common import SLICE, Progress, Scan, Search
 from weaklink.checker.search.state_table import ILLEGAL
 
+Configuration = tuple[int, int, int]
 
-def depth_first(
-    scan: Scan,
-    meter: Meter,
-    progress: Progress | None = None,
-    *,
-    states: dict[int, None] | None = None,
-    since: int = 0,
-) -> Search:
+
+def depth_first(scan: Scan, progress: Progress) -> Search:
     """Search for an order. Uses two rules of the frontier search (see checker/search/frontier.py),
-    R1 and R2, which need nothing of the model; so it is a second opinion on R3 to R5. `states` is
-    filled with those seen from step `since` on."""
-    seen: set[tuple[int, int, int]] = set()
-    stack = [_settle(scan, 0, 0, 0)]
+    R1 and R2, which need nothing of the model; so it is a second opinion on R3 to R5."""
     deepest = 0
-    try:
-        while stack:
-            k, state, done = stack.pop()
-            if k > deepest:
-                deepest = k
-                if progress is not None:
-                    progress.passed(scan, k)
-            if k == len(scan.returns):
-                return VALID_DECISION
-            if (k, state, done) in seen:
-                continue
-            seen.add((k, state, done))
-            meter.held += 1
-            if states is not None and k >= since:
-                states[state] = None
-            stack += _successors(scan, k, state, done)
-            if len(seen) % SLICE == 0:
-                yield
-    finally:
-        meter.held -= len(seen)
-    return Decision(deepest)
+    for count, (k, _, _) in enumerate(_visits(scan), 1):
+        if k > deepest:
+            deepest = k
+            progress.passed(scan, k)
+        if k == len(scan.returns):
+            return None
+        if count % SLICE == 0:
+            yield count
+    return scan.ends(deepest)
 
 
 def states_since(model: Model, tasks: Sequence[Task], last: Task, slices: int) -> list[Any] | None:
@@ -66,43 +39,39 @@ def states_since(model: Model, tasks: Sequence[Task], last: Task, slices: int) -
     perhaps some more; None where that takes more than so many slices of work."""
     scan = Scan(model, tasks, drop=False)
     since = sum(scan.tasks[i].ret < last.call for i in scan.returns)
-    states: dict[int, None] = {}
-    search = depth_first(scan, Meter(1 << 40), states=states, since=since)
-    for _ in range(slices):
-        try:
-            next(search)
-        except StopIteration:
-            return [scan.table.states[s] for s in sorted(states)]
-    search.close()
-    return None
+    visits = _visits(scan)
+    states = {state for k, state, _ in islice(visits, slices * SLICE) if k >= since}
+    return None if next(visits, None) else [scan.table.states[s] for s in sorted(states)]
 
 
 def states_passed(scan: Scan, slices: int) -> list[set[int]] | None:
     """For each step the states in which some order comes to it: once all that returned before it is
     done, perhaps with some of what was open then. None where that takes more than so many slices of
     work."""
-    last = len(scan.returns)
-    states: list[set[int]] = [set() for _ in range(last + 1)]
-    first = _settle(scan, 0, 0, 0)
-    for step in range(first[0] + 1):
-        states[step].add(first[1])
-    seen, stack = {first}, [first]
+    states: list[set[int]] = [set() for _ in range(len(scan.returns) + 1)]
+    visits = _visits(scan)
+    beginning = -1, 0, [_settle(scan, 0, 0, 0)]
+    for k, _, following in chain([beginning], islice(visits, slices * SLICE)):
+        for later, state, _ in following:
+            for step in range(k + 1, later + 1):
+                states[step].add(state)
+    return None if next(visits, None) else states
+
+
+def _visits(scan: Scan) -> Iterator[tuple[int, int, list[Configuration]]]:
+    """The step and the state of each configuration, depth first, and those that follow it."""
+    seen: set[Configuration] = set()
+    stack = [_settle(scan, 0, 0, 0)]
     while stack:
-        k, state, done = stack.pop()
-        if k == last:
-            continue
-        if len(seen) > slices * SLICE:
-            return None
-        for after in _successors(scan, k, state, done):
-            for step in range(k + 1, after[0] + 1):
-                states[step].add(after[1])
-            if after not in seen:
-                seen.add(after)
-                stack.append(after)
-    return states
+        k, state, done = here = stack.pop()
+        if here not in seen:
+            seen.add(here)
+            following = _successors(scan, k, state, done) if k < len(scan.returns) else []
+            stack += following
+            yield k, state, following
 
 
-def _successors(scan: Scan, k: int, state: int, done: int) -> list[tuple[int, int, int]]:
+def _successors(scan: Scan, k: int, state: int, done: int) -> list[Configuration]:
     """The configurations after one more task; the one to try first is last: the task that must
     return, then those that return soon."""
     view, step = scan.view(k), scan.table.next
@@ -119,7 +88,7 @@ def _successors(scan: Scan, k: int, state: int, done: int) -> list[tuple[int, in
     return [_settle(scan, k, after, done | -bit) for _, bit, after in moves]
 
 
-def _settle(scan: Scan, k: int, state: int, done: int) -> tuple[int, int, int]:
+def _settle(scan: Scan, k: int, state: int, done: int) -> Configuration:
     """A configuration with every observer linearized that the state allows (R1), moved on to the
     first step whose task is not linearized."""
     last, step = len(scan.returns), scan.table.next

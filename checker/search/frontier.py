@@ -37,20 +37,11 @@ R5 Dominance. For two configurations with the same state and the same finished u
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heappush
 
 from weaklink.checker.model import BLIND, OBSERVER
-from weaklink.checker.search.common import (
-    SLICE,
-    VALID_DECISION,
-    Decision,
-    Meter,
-    Progress,
-    Scan,
-    Search,
-    View,
-)
+from weaklink.checker.search.common import SLICE, Progress, Scan, Search, View
 from weaklink.checker.search.state_table import ILLEGAL
 
 STEPS = 512  # between two times that a search can be stopped
@@ -61,31 +52,23 @@ STEPS = 512  # between two times that a search can be stopped
 Fronts = dict[tuple[int, int], list[tuple[int, int]]]
 
 
-def frontier(scan: Scan, meter: Meter, progress: Progress | None = None) -> Search:
+def frontier(scan: Scan, progress: Progress) -> Search:
     """Search for a contradiction, from return to return."""
-    progress = progress or Progress()
     front: Fronts = {(0, 0): [(0, 0)]}
-    held = 0
-    try:
-        for k in range(len(scan.returns)):
-            view = scan.view(k)
-            if view.fresh:
-                front = _observe(scan, front, view.fresh)
-            ready, todo = _split(view, scan.table.kinds[view.c], front)
-            if todo:
-                yield from _towards(scan, k, todo, ready, meter, progress)
-            front = _retire(ready, view.bit)
-            meter.held -= held
-            held = sum(map(len, front.values()))
-            meter.held += held
-            if not front:
-                return Decision(k)
-            progress.passed(scan, k + 1)
-            if k % STEPS == STEPS - 1:
-                yield
-    finally:
-        meter.held -= held
-    return VALID_DECISION
+    for k in range(len(scan.returns)):
+        view = scan.view(k)
+        if view.fresh:
+            front = _observe(scan, front, view.fresh)
+        ready, todo = _split(view, scan.table.kinds[view.c], front)
+        if todo:
+            yield from _towards(scan, k, todo, ready, progress)
+        front = _retire(ready, view.bit)
+        if not front:
+            return scan.ends(k)
+        progress.passed(scan, k + 1)
+        if k % STEPS == STEPS - 1:
+            yield sum(map(len, front.values()))
+    return None
 
 
 def _observe(scan: Scan, front: Fronts, fresh: Iterable[tuple[int, int]]) -> Fronts:
@@ -145,13 +128,8 @@ def _insert(front: Fronts, name: tuple[int, int], good: int, used: int) -> bool:
 
 
 def _towards(
-    scan: Scan,
-    k: int,
-    todo: list[tuple[int, int, int, int]],
-    ready: Fronts,
-    meter: Meter,
-    progress: Progress,
-) -> Generator[None, None, None]:
+    scan: Scan, k: int, todo: list[tuple[int, int, int, int]], ready: Fronts, progress: Progress
+) -> Iterator[int]:
     """Search from all configurations of `todo` together, best first, until the task of step k is
     linearized; what is found goes to `ready`."""
     moves = _Moves(scan, scan.view(k))
@@ -161,29 +139,24 @@ def _towards(
         if _insert(queued, (state, done), good, used):
             heap.append((moves.rank(good, used), state, done, good, used))
     heapify(heap)
-    spent = held = looked = 0
-    try:
-        while heap:
-            _, state, done, good, used = heappop(heap)
-            if (good, used) not in queued[state, done]:
-                continue  # something better has come since
-            for after, done2, good2, used2, is_there in moves.from_(state, done, good, used):
-                spent += len(queued.get((after, done2), ())) >> 4  # long fronts make this slow
-                if is_there:
-                    _insert(ready, (after, done2), good2, used2)
-                elif _insert(queued, (after, done2), good2, used2):
-                    heappush(heap, (moves.rank(good2, used2), after, done2, good2, used2))
-            looked += 1
-            spent += 1
-            if spent >= SLICE:
-                spent = 0
-                meter.held += sum(map(len, queued.values())) - held
-                held = sum(map(len, queued.values()))
-                progress.looked(scan, k, looked)
-                yield
-    finally:
-        meter.held -= held
-        progress.looked(scan, k, looked)
+    spent = looked = 0
+    while heap:
+        _, state, done, good, used = heappop(heap)
+        if (good, used) not in queued[state, done]:
+            continue  # something better has come since
+        for after, done2, good2, used2, is_there in moves.from_(state, done, good, used):
+            spent += len(queued.get((after, done2), ())) >> 4  # long fronts make this slow
+            if is_there:
+                _insert(ready, (after, done2), good2, used2)
+            elif _insert(queued, (after, done2), good2, used2):
+                heappush(heap, (moves.rank(good2, used2), after, done2, good2, used2))
+        looked += 1
+        spent += 1
+        if spent >= SLICE:
+            spent = 0
+            progress.looked(scan, k, looked)
+            yield len(todo) + sum(map(len, queued.values()))
+    progress.looked(scan, k, looked)
 
 
 class _Moves:

@@ -147,23 +147,21 @@ def lay_out(call: Any, ret: Any, class_of: Any, events: int, states: States) -> 
             if ret[i] != FOREVER:
                 who[ret[i]] = n
     slot, order, free = np.empty(n, np.int32), np.empty(n, np.int32), np.empty(n, np.int32)
-    returns, called = np.empty(n, np.int32), np.empty(n, np.int32)
-    spare = bits = task = k = 0
+    returns, called = np.empty(n + 1, np.int32), np.empty(n, np.int32)
+    k = task = opened = bits = 0
     for rank in range(events):
-        if who[rank] == 0:
-            continue
+        returns[k] = who[rank] - 1
+        k += who[rank] > 0
+    for step in range(k):
+        x = returns[step]
+        rank = ret[kept[x]]
         while task < n and call[kept[task]] < rank:
-            if must[task] == MUST and spare > 0:
-                spare -= 1
-                slot[task] = free[spare]
-            elif must[task] == MUST:
-                slot[task] = bits
-                bits += 1
+            slot[task] = free[opened] if opened < bits else bits  # free are those from `opened` on
+            opened += must[task] == MUST
+            bits = max(bits, opened)
             task += 1
-        x = who[rank] - 1
-        returns[k], called[k], order[x], free[spare] = x, task, k, slot[x]
-        spare += 1
-        k += 1
+        opened -= 1
+        called[step], order[x], free[opened] = task, step, slot[x]
     returns, called = returns[:k], called[:k]
     for task in range(n):
         if must[task] == MAY:

@@ -15,7 +15,7 @@ walk that cuts gives up the rest, and one that joins makes them coarser.
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -89,18 +89,23 @@ class Mark(Struct, frozen=True):
 
 
 class Pace:
-    """When a search is to stop for a moment: when the work of a slice is done."""
+    """When a search is to stop for a moment, and how much memory it may take."""
 
-    def __init__(self) -> None:
-        self.left = SLICE
+    def __init__(self, meter: Meter) -> None:
+        self.left = SLICE  # of the work of this slice
+        self._meter, self._held = meter, 0
 
-    def is_over(self, spent: int) -> bool:
-        """Whether the slice is over after so much more work; then the next one begins."""
-        self.left -= spent
-        if self.left > 0:
-            return False
-        self.left = SLICE
-        return True
+    @property
+    def free(self) -> int:
+        """The bytes that other searches leave."""
+        return (self._meter.limit - self._meter.held + self._held) * BYTES_A_CONFIGURATION
+
+    def spend(self, work: int, bytes_: int = 0) -> Iterator[int]:
+        """Count work that took so much memory. If the slice is over, yield as a search does."""
+        self.left -= work
+        if self.left <= 0:
+            self.left, self._held = SLICE, bytes_ // BYTES_A_CONFIGURATION
+            yield self._held
 
 
 class Walk:
@@ -186,35 +191,18 @@ class Walk:
             self._grow()
 
     def go(
-        self,
-        until: int,
-        most: int,
-        way: int,
-        meter: Meter,
-        pace: Pace,
-        looks: int = ALL,
-        every: int = 0,
-    ) -> Generator[None, None, int]:
+        self, until: int, most: int, way: int, pace: Pace, looks: int = ALL, every: int = 0
+    ) -> Generator[int, None, int]:
         """Run to a step, with a yield now and then; STOPPED after about `looks` configurations.
         Where `every` is not 0, a mark is kept in `every` so many steps."""
-        held = self.spent = 0
-        self._at[MARKED] = 0
-        try:
-            while self.spent < looks:
-                now = self.bytes // BYTES_A_CONFIGURATION
-                meter.held += now - held
-                held = now
-                free = (meter.limit - meter.held + held) * BYTES_A_CONFIGURATION
-                end = self.run(min(pace.left, looks - self.spent), until, most, way, free, every)
-                spent = int(self._at[SPENT])
-                self.spent += spent
-                if pace.is_over(spent + EACH_RUN):
-                    yield
-                if end != STOPPED:
-                    return end
-        finally:
-            meter.held -= held
-        return STOPPED
+        self.spent = self._at[MARKED] = 0
+        end = STOPPED
+        while end == STOPPED and self.spent < looks:
+            end = self.run(min(pace.left, looks - self.spent), until, most, way, pace.free, every)
+            spent = int(self._at[SPENT])
+            self.spent += spent
+            yield from pace.spend(spent + EACH_RUN, self.bytes)
+        return end
 
     def tell(self, progress: Progress, steps: Steps) -> None:
         """Tell how far it has come; it must not have joined rows. `steps` are those of its key."""

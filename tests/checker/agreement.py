@@ -129,7 +129,7 @@ def _searched(model: Any, tasks: Sequence[Task], thorough: bool) -> dict[str, Sa
         ):
             for way, bits in (("", dive.BITS), (", without a dive", 0)):
                 with mock.patch.object(dive, "BITS", bits):
-                    said = _told(steps, climb(model, steps, Meter(1 << 40), Progress()))
+                    said = climbed(model, steps)
                 verdicts[f"frontier kernel, by {by}{way}"] = said
     if thorough and (is_small or model.name not in SLOW):
         verdicts["frontier, bare model"] = run(frontier, Bare(model), tasks)
@@ -140,8 +140,7 @@ def of_puts(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
     """What the searches for queues, stacks and lists say, where it is one."""
     verdicts = {}
     if type(model) in PUTS:
-        answers = Answers(model, tasks)
-        verdicts["by answers"] = _told(answers, by_answers(answers, Meter(1 << 40)))
+        verdicts["by answers"] = _told(by_answers(Answers(model, tasks), Progress()))
     if type(model) is Stack:
         verdicts["all stacks"] = run(all_stacks, model, tasks)
     return verdicts
@@ -149,15 +148,21 @@ def of_puts(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
 
 def run(search: Callable[..., Any], model: Any, tasks: Sequence[Task]) -> Said:
     """What a search says."""
-    scan = Scan(model, tasks)
-    return _told(scan, search(scan, Meter(1 << 40)))
+    return _told(search(Scan(model, tasks), Progress()))
 
 
-def _told(scan: Any, search: Any) -> Said:
-    decision = finished(search)
-    return (
-        Said(True) if decision.valid else Said(False, scan.ends(decision.step), decision.shortest)
-    )
+def climbed(model: Any, steps: Steps) -> Said:
+    """What the compiled search says. It claims the shortest violation if it proves all before."""
+    progress = Progress()
+    end = finished(climb(model, steps, Meter(1 << 40), progress))
+    if end is None:
+        return Said(True)
+    return Said(False, end, not any(progress.proved < ret < end for ret in steps.end_ranks()))
+
+
+def _told(search: Any) -> Said:
+    end = finished(search)
+    return Said(True) if end is None else Said(False, end)
 
 
 def _exactly(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:

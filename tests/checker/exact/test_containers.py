@@ -17,7 +17,7 @@ from weaklink.checker.exact import registry
 from weaklink.checker.exact.containers import Disorder, Monitor
 from weaklink.checker.exact.registry import PRIORITY_QUEUE, QUEUE, STACK
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
-from weaklink.checker.search.common import Meter, Scan, finished
+from weaklink.checker.search.common import Progress, Scan, finished
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.harness.contracts.checker import INVALID, VALID
 
@@ -76,14 +76,14 @@ def test_monitor_agrees_with_trying_every_order(name: str, seeds: Seeds) -> None
 def searched(model: Any, tasks: Any) -> bool | None:
     """Whether a search finds an order; None if it takes long."""
     if type(model) in PUTS:
-        search = by_answers(Answers(model, tasks), Meter(1 << 40))
+        search = by_answers(Answers(model, tasks), Progress())
     else:
-        search = depth_first(Scan(model, tasks), Meter(1 << 40))
+        search = depth_first(Scan(model, tasks), Progress())
     try:
         for _ in range(5):
             next(search)
     except StopIteration as stop:
-        return bool(stop.value.valid)
+        return stop.value is None
     return None
 
 

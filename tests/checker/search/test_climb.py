@@ -7,6 +7,7 @@ import random
 
 import oracle
 import pytest
+from agreement import climbed
 from oracle import is_legal
 
 from tests.seeds import Seeds
@@ -14,8 +15,7 @@ from weaklink import MODELS
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import columns, until
 from weaklink.checker.search import climb as climbing, dive, walk as walking
-from weaklink.checker.search.climb import climb, partitions, project
-from weaklink.checker.search.common import Meter, Progress, finished
+from weaklink.checker.search.climb import partitions, project
 from weaklink.checker.search.steps import laid_out
 from weaklink.checker.search.walk import DEAD, JOIN, Walk
 
@@ -52,12 +52,11 @@ def test_a_search_from_both_sides_agrees_with_trying_every_order(
         expected = oracle.is_linearizable(model, history)
         decided += 1
         bad += not expected
-        decision = finished(climb(model, steps, Meter(1 << 40), Progress()))
-        assert decision.valid == expected, where
+        said = climbed(model, steps)
+        assert said.valid == expected, where
         if not expected:
-            end = steps.ends(decision.step)
-            assert not is_legal(model, until(tasks, end)), where
-            assert not decision.shortest or is_legal(model, until(tasks, end - 1)), where
+            assert not is_legal(model, until(tasks, said.end)), where
+            assert not said.shortest or is_legal(model, until(tasks, said.end - 1)), where
         key = steps.key
         easier = [blocks for apart in (1, 2) for blocks in partitions(len(key.next), apart)]
         made = [project(key, blocks) for blocks in easier]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from functools import partial
 from typing import Any
 
 import oracle
@@ -17,7 +16,7 @@ from weaklink.checker.encode.tasks import FOREVER, Task, columns, until
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search import dive
 from weaklink.checker.search.climb import climb
-from weaklink.checker.search.common import MOST_HARD, Meter, Progress, Scan
+from weaklink.checker.search.common import MOST_HARD, Meter, Progress, Scan, finished
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.checker.search.frontier import frontier
 from weaklink.checker.search.steps import laid_out
@@ -43,15 +42,17 @@ def test_what_is_said_to_be_proved_has_an_order_and_an_order_proves_all(seeds: S
         tasks = list(found[0]) if found else []
         returns = [t.ret for t in tasks if t.must]
         steps = laid_out(CasRegister(), columns(tasks))
-        for search in (frontier, depth_first, partial(climb, CasRegister())):
-            scan: Any = Scan(CasRegister(), tasks) if search in (frontier, depth_first) else steps
+        for search in (frontier, depth_first, None):
             progress = Progress()
-            decision = finish(search(scan, Meter(1 << 40), progress), 1 << 40)
-            ends.append(decision.valid)
-            if decision.valid:
+            if search:
+                end = finished(search(Scan(CasRegister(), tasks), progress))
+            else:
+                end = finished(climb(CasRegister(), steps, Meter(1 << 40), progress))
+            ends.append(end is None)
+            if end is None:
                 assert progress.proved == max(returns, default=-1)
             else:
-                assert progress.proved < scan.ends(decision.step) <= max(returns)
+                assert progress.proved < end <= max(returns)
                 assert is_legal(CasRegister(), until(tasks, progress.proved))
     assert 0.2 < sum(ends) / len(ends) < 0.8
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from agreement import climbed
 
 from tests.seeds import Seeds
 from weaklink.checker import compiled as speeds
@@ -16,8 +17,8 @@ from weaklink.checker.encode.tasks import FOREVER, Task, columns
 from weaklink.checker.model import UNKNOWN, Model
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search import climb as climbing, walk as walking
-from weaklink.checker.search.climb import climb, partitions, project
-from weaklink.checker.search.common import Decision, Meter, Progress, Scan, finished
+from weaklink.checker.search.climb import partitions, project
+from weaklink.checker.search.common import Progress, Scan, finished
 from weaklink.checker.search.frontier import frontier
 from weaklink.checker.search.steps import Steps, laid_out
 from weaklink.checker.search.walk import ALL, CUT, DEAD, DONE, JOIN, SLICE, STOPPED, Walk
@@ -65,7 +66,9 @@ def register(
 
 def twin(tasks: list[Task]) -> int:
     """The step at which the search in Python ends; -1 for an order."""
-    return finished(frontier(Scan(CasRegister(), tasks), Meter(1 << 40))).step
+    scan = Scan(CasRegister(), tasks)
+    end = finished(frontier(scan, Progress()))
+    return -1 if end is None else [scan.ends(k) for k in range(len(scan.returns))].index(end)
 
 
 def steps_of(tasks: list[Task], model: Model | None = None) -> Steps:
@@ -82,11 +85,6 @@ def compiled(tasks: list[Task], limit: int) -> int:
         if end != STOPPED:
             assert not walk.loss
             return -1 if end == DONE else walk.step - 1
-
-
-def climbed(tasks: list[Task]) -> Decision:
-    """What the search from both sides says."""
-    return finished(climb(CasRegister(), steps_of(tasks), Meter(1 << 40), Progress()))
 
 
 def test_kernel_ends_where_its_twin_ends(seeds: Seeds) -> None:
@@ -221,9 +219,12 @@ def test_a_climb_says_what_the_twin_says(monkeypatch: pytest.MonkeyPatch, seeds:
         wrong = rng.choice((0.0, 0.4, 0.6))
         tasks = register(rng, 60 if unknown else 120, clients, unknown=unknown, wrong=wrong)
         ends.append(twin(tasks))
-        found = climbed(tasks)
+        steps = steps_of(tasks)
+        found = climbed(CasRegister(), steps)
         assert found.valid == (ends[-1] < 0)
-        assert found.step == ends[-1] if found.shortest else found.step > ends[-1]
+        if not found.valid:
+            first = steps.ends(ends[-1])
+            assert found.end == first if found.shortest else found.end >= first
     assert 0.2 < sum(end >= 0 for end in ends) / len(ends) < 0.8
 
 
