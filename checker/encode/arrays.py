@@ -6,6 +6,7 @@ is four times as fast with a list as with NumPy's array, and a small check never
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import Any, NamedTuple
 
 from weaklink.checker.compiled import Kernel, machine_code, pays
@@ -20,6 +21,7 @@ class Speed:
 
     def __init__(self, kernel: Kernel, work: int) -> None:
         self.is_compiled = pays(kernel, work)
+        self._np: Any = import_module("numpy") if self.is_compiled else None
 
     def run(self, kernel: Kernel, *arguments: Any) -> Any:
         """Call a kernel."""
@@ -27,17 +29,11 @@ class Speed:
 
     def empty(self, size: int, dtype: str = "int64") -> Ints:
         """Room for so many numbers, which a kernel must write before it reads them."""
-        if not self.is_compiled:
-            return [0] * size
-        import numpy as np
-
-        return np.empty(size, dtype)
+        return self._np.empty(size, dtype) if self.is_compiled else [0] * size
 
     def of(self, numbers: Ints, dtype: str = "int64") -> Ints:
         """Numbers in the form that kernels take at this speed."""
-        if self.is_compiled:
-            return as_array(numbers, dtype)
-        return numbers if type(numbers) is list else numbers.tolist()
+        return self._np.asarray(numbers, dtype) if self.is_compiled else as_list(numbers)
 
     def table(self, most: int, width: int) -> Table:
         """Room for at most so many rows. A kernel must `clear` its spots first."""
@@ -83,7 +79,7 @@ def number_of(row: tuple[int, ...], count: int, known: Any, rows: Ints, spots: I
         return number
     width, mask, mixed = len(row), len(spots) - 1, 0
     for i in range(width):
-        mixed = mixed * ODD + row[i]
+        mixed = mixed * ODD ^ row[i]
     spot, number = (mixed ^ mixed >> 32) * ODD >> 32, -1
     while number < 0:  # with a `return` in it, Numba would count references in every call
         spot = (spot + 1) & mask
