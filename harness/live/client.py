@@ -368,8 +368,9 @@ async def _close(session: _Session) -> None:
     """Stop what is open, then let go; what cannot let go in time is left."""
     for task in list(session.running):
         task.cancel()
-    if not session.opening.done():
-        session.opening.cancel()
+    session.opening.cancel()
+    if session.running:  # a library may go on though it was cancelled, and connect once more
+        await asyncio.wait(session.running, timeout=CLOSING / 4)
     with contextlib.suppress(Exception, asyncio.CancelledError):
         async with asyncio.timeout(CLOSING):
             client = await session.opening

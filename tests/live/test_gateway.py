@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Any
 
 from weaklink.harness.contracts.database import Answered, Asked, Begun, Dropped, Place
@@ -92,3 +93,35 @@ def test_what_a_client_raises_is_an_outcome() -> None:
     read, write = (asyncio.run(ask(f)) for f in ("read", "write"))
     assert (read.type, write.type) == ("fail", "info")
     assert read.error[1].startswith("KeyError: 'value' (")  # and where
+
+
+def test_a_client_whose_library_goes_on_after_it_was_cancelled_is_closed_last() -> None:
+    """Redis's library does that while it connects, and would leave its connection open."""
+    done: list[str] = []
+    asked = asyncio.Event()
+
+    class Deaf(Etcd):
+        async def open_client(self, *_: Any, **__: Any) -> Any:
+            return self
+
+        async def invoke(self, op: Op) -> Op:
+            asked.set()
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+            for _ in range(10):
+                await asyncio.sleep(0)
+            done.append("connected")
+            return ok(op, None)
+
+        async def close(self) -> None:
+            done.append("closed")
+
+    async def use() -> None:
+        gateway, _ = opened(Deaf())
+        gateway.send("c0", Asked(1, invoke("read", key=1), False))
+        await asked.wait()
+        gateway.close()
+        await gateway.closed()
+
+    asyncio.run(use())
+    assert done == ["connected", "closed"]
