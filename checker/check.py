@@ -126,7 +126,8 @@ def named(text: str, also: frozenset[str] = frozenset(), values: str = "json") -
     """
     name, has_more, more = text.partition(":")
     if name in MODELS:
-        return as_model(_bundled(name, more, values) if has_more else MODELS[name]())
+        model: Model = _bundled(name, more, values) if has_more else MODELS[name]()
+        return model
     if not has_more:
         known = {*MODELS, *also}
         hint = nearest(text, known)

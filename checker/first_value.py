@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker.linearizable import Linearizable
-from weaklink.checker.model import READS, UNKNOWN, Model, Plain, freeze, tag, unfit
+from weaklink.checker.model import MEMBERS, READS, UNKNOWN, Model, Wrapper, freeze, tag, unfit
 from weaklink.checker.models import MODELS
 from weaklink.harness import wording
 from weaklink.harness.contracts.checker import VALID, Anomaly, Budget
@@ -32,7 +32,7 @@ MANY = ("multi-register", "multi-kv")  # these also take a map with a value for 
 _SETTLE = READS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
 
 
-class Filled(Plain):
+class Filled(Wrapper):
     """A model of VALUES or ELEMENTS that holds `value` at first. It is decided and explained as a
     user's own model is, since the exact algorithms and the headlines take an empty start for
     granted. Raises ValueError for what it cannot hold."""
@@ -44,7 +44,7 @@ class Filled(Plain):
         puts = [(VALUES[name], value)] if name in VALUES else [(ELEMENTS[name], v) for v in value]
         if why := unfit(model, [(f, each, UNKNOWN) for f, each in puts]):
             raise ValueError(why[1])
-        super().__init__(model, but=("initial", "of"))
+        super().__init__(model, set(MEMBERS) - {"of"})
         self._first: Hashable = model.initial()
         for f, each in puts:
             self._first = model.step(self._first, f, each, UNKNOWN)

@@ -141,48 +141,38 @@ def _is_slip(name: str, member: str) -> bool:
     )
 
 
-class Plain(Model):
-    """The members of any object, `but` for some, and the defaults for the rest."""
+class Wrapper(Model):
+    """A model that borrows these `members` of another object, unless its own class has them. It has
+    the defaults for the rest."""
 
-    def __init__(self, thing: Any, but: Iterable[str] = ()) -> None:
-        _refuse_slips(type(thing))
-        for name in set(MEMBERS).difference(but):
-            member = getattr(thing, name, None)
+    def __init__(
+        self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "lands")
+    ) -> None:
+        self.model = model
+        for name in members:
+            default, member = vars(Model)[name], getattr(model, name, None)
             # Another model's default is left out: its `of` would return that other model.
-            if member is not None and getattr(member, "__func__", member) is not vars(Model)[name]:
+            is_there = member is not None and getattr(member, "__func__", member) is not default
+            if is_there and getattr(type(self), name) is default:
                 setattr(self, name, member)
+
+    def defines(self, method: Callable[..., Any]) -> bool:
+        """False also where the wrapped model has only the default."""
+        is_default = isinstance(self.model, Model) and not self.model.defines(method)
+        return not is_default and super().defines(method)
 
 
 def as_model(thing: Any) -> Model:
     """A model, or any object with `initial` and `step`, as a Model."""
-    return thing if isinstance(thing, Model) else Plain(thing)
-
-
-class Wrapper(Model):
-    """A model that does what another does, unless a subclass says otherwise."""
-
-    def __init__(self, model: Model) -> None:
-        self.model = model
-
-    def initial(self) -> Any:
-        return self.model.initial()
-
-    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        return self.model.step(state, f, value, result)
-
-    def kind(self, f: str, value: Any, result: Any) -> int:
-        return self.model.kind(f, value, result)
-
-    def lands(self, f: str, value: Any, result: Any) -> Any:
-        return self.model.lands(f, value, result)
-
-    def defines(self, method: Callable[..., Any]) -> bool:
-        return self.model.defines(method) if method is Model.kind else super().defines(method)
+    if isinstance(thing, Model):
+        return thing
+    _refuse_slips(type(thing))
+    return Wrapper(thing, MEMBERS)
 
 
 def is_bundled(model: Model) -> bool:
     """Whether a model is ours, and no user's."""
-    return type(model) is not Plain and type(model).__module__.startswith("weaklink.checker.")
+    return type(model) is not Wrapper and type(model).__module__.startswith("weaklink.checker.")
 
 
 def unseen(model: Model, state: Any, f: str, value: Any) -> Any:
@@ -251,15 +241,11 @@ def tag(value: Any) -> Hashable:
     kind: Any = type(value)
     if kind is int or kind is str or value is None:
         return value  # type: ignore[no-any-return]
-    if kind is tuple:
-        if _PLAIN.issuperset(map(type, value)):
-            return value  # type: ignore[no-any-return]
-        return (kind, *map(tag, value))
+    if (kind is tuple or kind is frozenset) and _PLAIN.issuperset(map(type, value)):
+        return value  # type: ignore[no-any-return]
     if isinstance(value, tuple):
         return (kind, *map(tag, value))
     if kind is frozenset:
-        if _PLAIN.issuperset(map(type, value)):
-            return value  # type: ignore[no-any-return]
         return (kind, frozenset(map(tag, value)))
     return (kind, value) if value == value else (kind, None)  # NaN is not equal to itself
 

@@ -107,21 +107,19 @@ def _miscounted(item: Item) -> int:
 class _Prefix:
     """The tasks up to rank `end`, where no value is miscounted, and what their wild takes did.
 
-    A *wild* take called at c gives one value that nobody is known to have taken a life that is
-    leaving from c on, not only in the drain. A life gains by that, whichever rules hold, the more
-    the earlier c is, and no other loses. So there is an order exactly if wild takes can be given to
-    values, one each, so that the lives that come out have one. (A wild take that is given to none
-    did not happen. A value whose own take had not returned by the end of a prefix may be given one
-    as well: then its own take did not happen.)
+    A *wild* take has no answer, so it may have taken any one value that nobody is known to have
+    taken. If it was called at c, that value's life is leaving from c on, not only in the drain. The
+    life gains by that, whichever rules hold, and the more the earlier c is. No other life loses. So
+    there is an order exactly if wild takes can be given to values, one each, so that the lives have
+    one. (A wild take that is given to none did not happen. A value whose own take had not returned
+    by the end may be given one as well: then its own take did not happen.)
 
-    Values that are *due*, each to be given a wild take that was called before some rank, can all
-    have theirs exactly if in the order of these ranks each can have the first that is left. Lives
-    that contradict one another go on doing so as long as none of them gains: so one of those must
-    be due earlier than what it has now. Each of these is tried, first those that end this
-    clash, as late as can be; where only one can gain, it has to end it. Where none can,
-    there is no order, whatever the wild takes did. Before all that, values that may be given one
-    are left out altogether: what contradicts one another without them does so whatever the wild
-    takes did.
+    First, all values that may be given one are left out: a clash without them is one whatever the
+    wild takes did. Then there is a search for the values that are *due*: each needs a wild take
+    that was called before some rank. All can have theirs exactly if, in the order of these ranks,
+    each can have the first that is left. A clash stays as long as none of its lives gains, so one
+    of them must be due earlier than it is now. Each is tried: first those that end the clash, as
+    late as can be. If only one can gain, it has to end the clash. If none can, there is no order.
     """
 
     def __init__(self, rules: Rules, ops: Sorted, end: int) -> None:

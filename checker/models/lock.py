@@ -145,8 +145,7 @@ class FencedLock(_Lock):
 
     def unfit(self, f: str, value: Any, result: Any) -> str | None:
         """Tokens must be whole numbers."""
-        given = result if f == "acquire" else value[1]
-        token = field(given, "fence") if type(given) is FrozenMap else given
+        token = _token(result if f == "acquire" else value[1])
         if token is None or token is UNKNOWN or type(token) is int:
             return None
         what = "an acquire is answered" if f == "acquire" else "a release takes"
@@ -241,20 +240,16 @@ def holder(value: Any, result: Any) -> Any:
     one, else its process; in a tuple, so that it is never mistaken for nobody."""
     process, argument = value
     for source in (result, argument):
-        client = field(source, "client")
-        if client is not None:
+        if type(source) is FrozenMap and (client := dict(source).get("client")) is not None:
             return (client,)
     return (process,)
 
 
 def fence(value: Any) -> int | None:
     """The token in an answer or an argument, None where there is none."""
-    if value is UNKNOWN or value is None:
-        return None
-    token = field(value, "fence") if type(value) is FrozenMap else value
+    token = _token(value)
     return token if type(token) is int else None
 
 
-def field(value: Any, name: str) -> Any:
-    """A field of a frozen map, None where that has none or is no map."""
-    return dict(value).get(name) if type(value) is FrozenMap else None
+def _token(value: Any) -> Any:
+    return dict(value).get("fence") if type(value) is FrozenMap else value
