@@ -21,8 +21,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from weaklink.checker.recipes.counter import most
-from weaklink.checker.recipes.lock import messages
+from weaklink.checker.recipes.herd import messages, most
 from weaklink.papers import lock, plot
 from weaklink.papers.lab import ROOT, Lab
 

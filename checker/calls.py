@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import Any, TypeVar
@@ -126,6 +126,16 @@ def first_from(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[int], C
         return firsts[place] if place < len(firsts) else None
 
     return first
+
+
+def position_of(call: Call) -> int:
+    """The zxid of a call's completion; 0 where it says none."""
+    return call.position or 0
+
+
+def parts_of(call: Call) -> Sequence[Any]:
+    """The list that a call returned with its ok; empty where there is none."""
+    return call.result if call.is_ok and isinstance(call.result, (list, tuple)) else ()
 
 
 def number(value: Any) -> int | None:

@@ -35,6 +35,11 @@ def without(spans: Sequence[Span], holes: Sequence[Span]) -> list[Span]:
     return left
 
 
+def length(span: Span) -> Nanos:
+    """How long a span is."""
+    return span[1] - span[0]
+
+
 def runs(numbers: Iterable[int]) -> list[tuple[int, int]]:
     """The first and the last of each run of consecutive numbers.
 

@@ -26,6 +26,7 @@ from weaklink.harness.fault_interval import (
 )
 from weaklink.harness.history import Call, History
 from weaklink.harness.op import WATCH
+from weaklink.harness.wording import zxid
 
 DRAWN = 5  # violations that get a picture, of a checker that finds many
 MOST_OPS = 400  # of a window, nearest to the operation that is wrong
@@ -172,6 +173,16 @@ def _acknowledged(
 def edge(source: Call, target: Call, kind: str, label: str = "") -> Edge:
     """An edge: one operation must come before another, and why."""
     return Edge(source.invoke.index, target.invoke.index, kind, label)
+
+
+def then(first: Call, second: Call, kind: str = "order") -> Edge:
+    """An edge to an operation with a later zxid."""
+    return edge(first, second, kind, f"{zxid(first.position)}, then {zxid(second.position)}")
+
+
+def at_zxid(call: Call) -> str:
+    """Where an operation took effect, for a sentence."""
+    return f"at zxid {zxid(call.position)}"
 
 
 def who(call: Call) -> str:

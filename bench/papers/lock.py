@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.recipes.lock import messages
+from weaklink.checker.recipes.herd import messages
 from weaklink.papers import plot
 from weaklink.papers.lab import COUNT, FIGURE, Claim, Lab, Measurement
 

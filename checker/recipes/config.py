@@ -22,8 +22,18 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.calls import answered, by_end, by_key, calls_of, grouped, number, setbacks
-from weaklink.checker.violation import Rule, Violation, counted, edge, who
+from weaklink.checker.calls import (
+    answered,
+    by_end,
+    by_key,
+    calls_of,
+    grouped,
+    number,
+    parts_of,
+    position_of,
+    setbacks,
+)
+from weaklink.checker.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
@@ -92,42 +102,24 @@ def _number(call: Call) -> int:
     return number(call.invoke.value) or 0
 
 
-def _position(call: Call) -> int:
-    """The zxid of a call's completion; 0 where it says none."""
-    return call.position or 0
-
-
-def _parts(read: Call) -> Sequence[Any]:
-    return read.result if isinstance(read.result, (list, tuple)) else ()
-
-
 def _violations(group: Sequence[Call]) -> Iterator[Violation]:
-    asked = {_number(call): call for call in group if call.invoke.f == "configure"}
-    reads = [call for call in answered(group, "read") if _parts(call)]
+    """C1 and C2 for each read; the other rules for those that keep these."""
+    asked = {_number(call): call for call in calls_of(group, "configure")}
     whole: list[Call] = []
-    for read in reads:
-        strange = [value for value in _parts(read) if not _is_possible(_writer(asked, value), read)]
-        if None in strange:
+    for read in filter(parts_of, calls_of(group, "read")):
+        writers = [(v, None if number(v) is None else asked.get(v)) for v in read.result]
+        strange = [(value, call) for value, call in writers if not _is_possible(call, read)]
+        if None in read.result:
             yield _unwritten(read, asked)
         elif strange:
-            yield _nowhere(read, strange[0], _writer(asked, strange[0]))
-        elif len(set(_parts(read))) > 1:
+            yield _nowhere(read, *strange[0])
+        elif len(set(read.result)) > 1:
             yield _mix(read, asked)
         else:
             whole.append(read)
-    if not _is_ordered(group):
-        return
-    yield from _sessions(whole, asked)
-    yield from _zxids(whole, asked)
-
-
-# C1 and C2
-
-
-def _writer(asked: dict[int, Call], value: Any) -> Call | None:
-    """Who was asked to write what a read found."""
-    written = number(value)
-    return None if written is None else asked.get(written)
+    if _is_ordered(group):
+        yield from _sessions(whole, asked)
+        yield from _zxids(whole, asked)
 
 
 def _is_possible(call: Call | None, read: Call) -> bool:
@@ -150,7 +142,7 @@ def _nowhere(read: Call, value: Any, call: Call | None) -> Violation:
 
 def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
     """A part that nobody had written yet: the first configuration was being written."""
-    parts = list(_parts(read))
+    parts = list(read.result)
     part = parts.index(None) + 1
     text = (
         f"{who(read)} read {wording.value(parts)} of key {read.invoke.key}, where part "
@@ -162,7 +154,7 @@ def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
 
 
 def _mix(read: Call, asked: dict[int, Call]) -> Violation:
-    seen = list(_parts(read))
+    seen = list(read.result)
     numbers = sorted(set(seen))[-MOST_CORE:]
     new, changed = asked[numbers[-1]], numbers[-1]
     parts = " and ".join(f"{seen.count(n)} of {n}" for n in numbers)
@@ -176,11 +168,8 @@ def _mix(read: Call, asked: dict[int, Call]) -> Violation:
     return Violation(MIX, text, read, tuple(asked[n] for n in numbers), forces)
 
 
-# C3
-
-
 def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
-    """Reads older than the newest configuration that their session had seen before."""
+    """C3: reads older than the newest configuration that their session had seen before."""
     written = [call for call in asked.values() if call.is_ok]
     told = by_end(call for call in (*whole, *written) if call.last.session is not UNSET)
     for calls in grouped(told, lambda call: call.last.session).values():
@@ -191,9 +180,7 @@ def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violati
 
 def _config(call: Call) -> int:
     """The configuration that a whole read found, or that was written."""
-    seen = _parts(call)
-    value = seen[0] if seen and call.invoke.f == "read" else call.invoke.value
-    return number(value) or 0
+    return call.result[0] if call.invoke.f == "read" else _number(call)
 
 
 def _older(read: Call, before: Call, asked: dict[int, Call], why: str) -> Violation:
@@ -204,33 +191,21 @@ def _older(read: Call, before: Call, asked: dict[int, Call], why: str) -> Violat
     return Violation(BACK, text, read, (asked[old], before), forces)
 
 
-# C4 and C5
-
-
 def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
-    ready = sorted(
-        (_position(call), n) for n, call in asked.items() if call.is_ok and _position(call)
-    )
-    places = [place for place, _ in ready]
-    for read in filter(_position, whole):
-        at, seen = _position(read), _config(read)
-        after = bisect_right(places, at)
-        if after and ready[after - 1][1] > seen:
-            place, new = ready[after - 1]
-            why = f"at its zxid {zxid(at)} {new} had been ready since zxid {zxid(place)}"
-            yield _older(read, asked[new], asked, why)
-        elif after < len(ready) and ready[after][1] <= seen:
-            yield _too_early(read, asked[ready[after][1]])
-
-
-def _too_early(read: Call, write: Call) -> Violation:
-    at, there = zxid(_position(read)), zxid(_position(write))
-    text = (
-        f"{who(read)} read configuration {_config(read)} of key {read.invoke.key} at zxid {at}, "
-        f"though {who(write)} made {_config(write)} ready only at zxid {there}"
-    )
-    forces = (
-        edge(write, read, "wr", str(_config(read))),
-        edge(read, write, "ww", f"{at}, then {there}"),
-    )
-    return Violation(EARLY, text, read, (write,), forces)
+    """C4 and C5."""
+    ready = [call for call in asked.values() if call.is_ok and call.position]
+    ready.sort(key=position_of)
+    for read in filter(position_of, whole):
+        after = bisect_right(ready, position_of(read), key=position_of)
+        if after and _config(new := ready[after - 1]) > _config(read):
+            at, since = zxid(read.position), zxid(new.position)
+            why = f"at its zxid {at} {_config(new)} had been ready since zxid {since}"
+            yield _older(read, new, asked, why)
+        elif after < len(ready) and _config(write := ready[after]) <= _config(read):
+            text = (
+                f"{who(read)} read configuration {_config(read)} of key {read.invoke.key} "
+                f"{at_zxid(read)}, though {who(write)} made {_config(write)} ready only "
+                f"{at_zxid(write)}"
+            )
+            forces = (edge(write, read, "wr", str(_config(read))), then(read, write, "ww"))
+            yield Violation(EARLY, text, read, (write,), forces)

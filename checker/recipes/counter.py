@@ -21,11 +21,19 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
-from weaklink.checker.calls import answered, by_end, by_key, calls_of, greatest_before, number
-from weaklink.checker.violation import Rule, Violation, counted, edge, result_of, who
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.checker.calls import (
+    answered,
+    by_end,
+    by_key,
+    calls_of,
+    greatest_before,
+    grouped,
+    number,
+    position_of,
+)
+from weaklink.checker.violation import Rule, Violation, at_zxid, counted, edge, then, who
+from weaklink.harness.contracts.checker import Budget, Edge, Result
 from weaklink.harness.history import Call, History
-from weaklink.harness.wording import zxid
 
 LOST = Rule("lost update", "an acknowledged increment is missing from the counter")
 BACK = Rule("counter went back", "the counter went back")
@@ -77,117 +85,84 @@ def _value(call: Call) -> int:
     return number(call.result) or 0
 
 
-# N1 and N2
-
-
-def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
-    for one, other in pairwise(increments):
-        if _value(one) != _value(other):
-            continue
-        a, b = sorted((one, other), key=lambda call: call.position or 0)
-        at, after = zxid(a.position), zxid(b.position)
-        value = _value(a)
-        text = (
-            f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, at zxid {at} and "
-            f"at zxid {after}: the second was made of what had been there before the first, which "
-            "is lost"
-        )
-        forces = (
-            edge(a, b, "order", f"{at}, then {after}"),
-            edge(b, a, "unseen", f"made {value} of {value - 1}"),
-        )
-        yield Violation(LOST, text, b, (a,), forces)
-
-
-def _zxids(seen: Sequence[Call]) -> Iterator[Violation]:
-    """Increments and reads by zxid; at one zxid the increment comes first: it made that state."""
-    placed = [(place, call) for call in seen if (place := call.position) is not None]
-    top: tuple[int, Call] | None = None
-    for place, call in sorted(placed, key=lambda entry: (entry[0], entry[1].invoke.f == "read")):
-        if top is None or _fits(call, top[1], same=place == top[0]):
-            top = place, call
-        elif not _is_duplicate(call, top[1]):
-            yield _unfit(call, top[1])
-
-
-def _fits(call: Call, before: Call, *, same: bool) -> bool:
-    """Whether a call may come next by zxid; `same`: it has the zxid of the one before."""
-    if call.invoke.f == "increment":
-        return _value(call) > _value(before) and not same
-    return _value(call) == _value(before) or (_value(call) > _value(before) and not same)
-
-
-def _is_duplicate(call: Call, other: Call) -> bool:
-    """Whether both are increments to one value, which rule N1 judges."""
-    both = call.invoke.f == other.invoke.f == "increment"
-    return both and _value(call) == _value(other)
-
-
-def _unfit(call: Call, before: Call) -> Violation:
-    at, there = zxid(call.position), zxid(before.position)
-    text = (
-        f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key} at zxid {at}, "
-        f"though {who(before)} had {_verb(before)} {_value(before)} at zxid {there}"
-    )
-    is_read = call.invoke.f == "read"
-    forces = (
-        edge(before, call, "order", f"{there}, then {at}"),
-        edge(call, before, _kind(call), f"{_value(call)}, not {_value(before)}"),
-    )
-    is_lost = is_read and _value(call) < _value(before)
-    return Violation(LOST if is_lost else BACK, text, call, (before,), forces)
-
-
-def _kind(call: Call) -> str:
-    """The kind of the edge from a call to one whose value it should have seen."""
-    return "unseen" if call.invoke.f == "read" else "order"
-
-
 def _verb(call: Call) -> str:
     return "read" if call.invoke.f == "read" else "made"
 
 
-# N3
+def _did(call: Call) -> str:
+    return f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key}"
+
+
+def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
+    """N1. The increments are in the order of their values."""
+    for pair in pairwise(increments):
+        if _is_duplicate(*pair):
+            (a, b), value = sorted(pair, key=position_of), _value(pair[0])
+            text = (
+                f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, {at_zxid(a)} "
+                f"and {at_zxid(b)}: the second was made of what had been there before the first, "
+                "which is lost"
+            )
+            forces = (then(a, b), edge(b, a, "unseen", f"made {value} of {value - 1}"))
+            yield Violation(LOST, text, b, (a,), forces)
+
+
+def _is_duplicate(call: Call, other: Call) -> bool:
+    """Whether both are increments to one value, which rule N1 judges."""
+    return call.invoke.f == other.invoke.f == "increment" and _value(call) == _value(other)
+
+
+def _zxids(seen: Sequence[Call]) -> Iterator[Violation]:
+    """N2. At one zxid the increment comes first: it made that state."""
+    placed = [call for call in seen if call.position is not None]
+    top = None
+    for call in sorted(placed, key=lambda call: (call.position, call.invoke.f == "read")):
+        if top is None or _may_follow(call, top, may_grow=call.position != top.position):
+            top = call
+        elif not _is_duplicate(call, top):
+            old, new = _value(top), _value(call)
+            text = f"{_did(call)} {at_zxid(call)}, though {who(top)} had {_verb(top)} {old} "
+            yield _set_back(text + at_zxid(top), call, top, then(top, call), f"{new}, not {old}")
 
 
 def _times(seen: Sequence[Call]) -> Iterator[Violation]:
-    """Values that are too low for what had been returned before their operation was called."""
+    """N3: values that are too low for what had been returned before their operation was called."""
     highest_before = greatest_before(seen, _value)
     for call in seen:
-        top, is_read = highest_before(call), call.invoke.f == "read"
-        if top is None or _value(call) > _value(top) or _is_duplicate(call, top):
-            continue
-        if is_read and _value(call) == _value(top):
-            continue
-        text = (
-            f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key}, though "
-            f"{who(top)} had {_verb(top)} {_value(top)} before it asked"
-        )
-        below = f"{_value(call)} is below {_value(top)}"
-        forces = (edge(top, call, "rt"), edge(call, top, _kind(call), below))
-        yield Violation(LOST if is_read else BACK, text, call, (top,), forces)
+        top = highest_before(call)
+        if top and not _may_follow(call, top) and not _is_duplicate(call, top):
+            old, new = _value(top), _value(call)
+            text = f"{_did(call)}, though {who(top)} had {_verb(top)} {old} before it asked"
+            yield _set_back(text, call, top, edge(top, call, "rt"), f"{new} is below {old}")
 
 
-# N4
+def _may_follow(call: Call, before: Call, *, may_grow: bool = True) -> bool:
+    """Whether a call has a higher value, or reads the same one."""
+    if _value(call) == _value(before):
+        return call.invoke.f == "read"
+    return may_grow and _value(call) > _value(before)
+
+
+def _set_back(text: str, call: Call, before: Call, after: Edge, label: str) -> Violation:
+    """A call that comes `after` another, with a value that cannot."""
+    is_read = call.invoke.f == "read"
+    rule = LOST if is_read and _value(call) < _value(before) else BACK
+    forces = (after, edge(call, before, "unseen" if is_read else "order", label))
+    return Violation(rule, text, call, (before,), forces)
 
 
 def _unmade(
     increments: Sequence[Call], seen: Sequence[Call], group: Sequence[Call]
 ) -> Iterator[Violation]:
-    """The first value that nobody can have made. Whoever names no value may have made any: since a
-    higher value is first seen no earlier than a lower one, it is enough to count them."""
-    unsure = [c for c in group if c.invoke.f == "increment" and c.is_unsure]
-    named: dict[int, Call] = {}
-    for call in reversed(unsure):
-        if (value := number(call.result)) is not None:
-            named[value] = call  # of several the first that was asked for
-    free = sorted(c.invoke.time for c in unsure if number(c.result) is None)
+    """N4: the first value that nobody can have made. Whoever names no value may have made any.
+    A higher value is first seen no earlier than a lower one, so it is enough to count them."""
+    unsure = [call for call in calls_of(group, "increment") if call.is_unsure]
+    named = grouped(unsure, lambda call: number(call.result))
+    free = sorted(call.invoke.time for call in named.get(None, ()))
     values = set(map(_value, increments))
     used = 0
     for value, first in _firsts(seen):
-        if value in values:
-            continue
-        if value in named and named[value].invoke.time <= first.end:
+        if value in values or (value in named and named[value][0].invoke.time <= first.end):
             continue
         used += 1
         if used > bisect_right(free, first.end):
@@ -205,64 +180,11 @@ def _firsts(seen: Sequence[Call]) -> Iterator[tuple[int, Call]]:
 
 
 def _nobody(value: int, first: Call, increments: Sequence[Call]) -> Violation:
-    below = [call for call in increments if _value(call) < value]
-    last = below[-1:]
+    last = [call for call in increments if _value(call) < value][-1:]
     since = f", where {who(last[0])} had made {_value(last[0])}" if last else ""
     text = (
-        f"{who(first)} {_verb(first)} {_value(first)} of counter {first.invoke.key}{since}: no "
-        f"increment that was answered made {value}, nor can one of unknown outcome have made it"
+        f"{_did(first)}{since}: no increment that was answered made {value}, nor can one of "
+        "unknown outcome have made it"
     )
     forces = [edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last]
     return Violation(TWICE, text, first, last, forces)
-
-
-class Retries:
-    """The checker `retries`: n clients that each increment once needed from 2 n to n^2 + n
-    requests.
-
-    Each try is a getData and a setData. A try is refused only where another's setData came between
-    the two, and no client is refused twice for the same one; so when the k-th increment is made, at
-    most the n - k others that are not done yet lose a try by it. How many do is a matter of who is
-    faster. docs/why/herd.md has the figures. Unknown where not every increment came out ok.
-    """
-
-    name = "retries"
-
-    def check(self, history: History, budget: Budget) -> Result:
-        """`data`: n, requests, `refused` (tries), and the fewest and the most requests there can
-        be; where all is well, a `statement` that says so."""
-        increments = calls_of(history.calls, "increment")
-        counts = [_value(call) for call in answered(history.calls, "requests")]
-        n, requests = len(increments), sum(counts)
-        data: dict[str, Any] = {
-            "n": n,
-            "requests": requests,
-            "refused": requests // 2 - n,
-            "fewest": 2 * n,
-            "most": most(n),
-        }
-        oks = sum(call.is_ok for call in increments)
-        if not n or oks < n:
-            return Result(UNKNOWN, f"{oks} of {n} increments came out ok", data)
-        if len(counts) < n:
-            return Result(UNKNOWN, f"the requests of {len(counts)} of {n} are known", data)
-        if requests % 2 == 0 and 2 * n <= requests <= most(n):
-            data["statement"] = (
-                f"{requests:,} requests, from 2 n = {2 * n:,} to n^2 + n = {most(n):,} for n = {n}"
-            )
-            return Result(VALID, None, data)
-        text = (
-            f"{n} clients that each incremented the counter once needed {requests} requests, which "
-            f"is not 2 for each try, or not from {2 * n} to {most(n)}"
-        )
-        said = f"{n} increments needed an unexpected number of requests: {requests:,}"
-        return result_of(history, [Violation(Rule("requests", said), text)], data)
-
-
-def most(n: int) -> int:
-    """Requests where all that are not done yet try together, each time: 2 n + 2 (n - 1) + ... + 2.
-
-    >>> [most(n) for n in (1, 2, 100, 1000)]
-    [2, 6, 10100, 1001000]
-    """
-    return n * n + n

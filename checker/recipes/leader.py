@@ -15,29 +15,18 @@ took from the last thing such a leader did to the next one's election.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import pairwise
-from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.calls import setbacks
-from weaklink.checker.recipes.lock import (
-    LEADER,
-    Section,
-    by_lock,
-    is_refused,
-    lacks,
-    sections,
-    stale,
-    twice,
-    two,
-    went_back,
-)
-from weaklink.checker.violation import Rule, Violation, counted, edge, who
+from weaklink.checker.calls import position_of, setbacks
+from weaklink.checker.recipes import lock
+from weaklink.checker.recipes.lock import LEADER, Turns
+from weaklink.checker.violation import Rule, Violation, at_zxid, edge, then, who
 from weaklink.harness import wording
 from weaklink.harness.clock import Nanos
-from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.wording import zxid
 
@@ -58,95 +47,68 @@ class Leader:
         and `vacant_ns`, the times from the last sign of a leader that did not resign to the next
         one: how many, their median, the longest. Unknown where nobody was elected or wrote, or
         where tokens or zxids are missing."""
-        elected = sections(history, LEADER)
-        data = _figures(elected)
-        if missing := lacks(elected, LEADER):
-            return Result(UNKNOWN, missing, data)
-        violations = [one for group in by_lock(elected) for one in _violations(group)]
-        return counted(history, violations, data)
+        elected = lock.sections(history, LEADER)
+        gaps = sorted(gap for turns in lock.by_lock(elected) for gap in _vacant(turns))
+        data = {
+            "elected": len(elected),
+            "resigned": sum(section.freed_at is not None for section in elected),
+            "died": sum(section.lost for section in elected),
+            "stopped": sum(any(map(_is_stopped, section.writes)) for section in elected),
+            **lock.written(elected),
+            "vacant_ns": {
+                "count": len(gaps),
+                "p50": gaps[len(gaps) // 2] if gaps else None,
+                "longest": gaps[-1] if gaps else None,
+            },
+        }
+        rules = lock.twice, lock.went_back, _fell, lock.two, lock.stale, _went_on
+        return lock.judge(history, elected, LEADER, rules, data)
 
 
-def _violations(group: Sequence[Section]) -> Iterator[Violation]:
-    yield from twice(group)
-    yield from went_back(group)
-    yield from _fell(group)
-    yield from two(group, LEADER)
-    yield from stale(group, LEADER, guarded=True)
-    yield from _went_on(group)
-
-
-def _fell(group: Sequence[Section]) -> Iterator[Violation]:
+def _fell(turns: Turns) -> Iterator[Violation]:
     """L1. Of two in one state the newer counts as the earlier, as only the older can be right."""
-    known = [section for section in group if section.held_at is not None]
-    known.sort(key=lambda s: (s.held_at or 0, -(s.token or 0)))
-    for new, old in setbacks(known, lambda section: section.token or 0):
-        a, b = zxid(new.token), zxid(old.token)
-        at, after = zxid(new.held_at), zxid(old.held_at)
+    known = [section for section in turns if section.acquire.position is not None]
+    known.sort(key=lambda section: (position_of(section.acquire), -section.token))
+    for new, old in setbacks(known, lambda section: section.token):
+        a, b, high, low = new.acquire, old.acquire, zxid(new.token), zxid(old.token)
         text = (
-            f"{who(old.acquire)} with token {b} was the first in line at zxid {after}, and so in "
-            f"line all along, though {who(new.acquire)} with the newer token {a} had led since "
-            f"zxid {at}"
+            f"{who(b)} with token {low} was the first in line {at_zxid(b)}, and so in line all "
+            f"along, though {who(a)} with the newer token {high} had led since zxid "
+            f"{zxid(a.position)}"
         )
-        forces = (
-            edge(new.acquire, old.acquire, "zxid", f"{at}, then {after}"),
-            edge(old.acquire, new.acquire, "token", f"{b} is below {a}"),
-        )
-        yield Violation(FELL, text, old.acquire, (new.acquire,), forces)
+        forces = (then(a, b, "zxid"), edge(b, a, "token", f"{low} is below {high}"))
+        yield Violation(FELL, text, b, (a,), forces)
 
 
-def _went_on(group: Sequence[Section]) -> Iterator[Violation]:
-    """Breaches of L2: writes of a leader whose session had ended."""
-    for section in group:
+def _went_on(turns: Turns) -> Iterator[Violation]:
+    """L2: writes of a leader whose session had ended."""
+    for section in turns:
+        owner, token = section.acquire.last.session, zxid(section.token)
         for call in section.writes:
-            session = call.last.session
-            if not call.is_ok or section.session is None or session in (UNSET, section.session):
+            if not call.is_ok or owner in (UNSET, None) or call.last.session in (UNSET, owner):
                 continue
             text = (
-                f"{wording.say(call)} was accepted in session {session}, but what "
-                f"it leads by, token {zxid(section.token)}, is of session {section.session}: that "
-                f"one was over, and its client knew"
+                f"{wording.say(call)} was accepted in session {call.last.session}, but what it "
+                f"leads by, token {token}, is of session {owner}: that one was over, and its "
+                "client knew"
             )
             forces = (
-                edge(section.acquire, call, "rt", f"token {zxid(section.token)}"),
+                edge(section.acquire, call, "rt", f"token {token}"),
                 edge(call, section.acquire, "token", "of a session that was over"),
             )
             yield Violation(AFTER, text, call, (section.acquire,), forces)
 
 
-def _figures(sections: Sequence[Section]) -> dict[str, Any]:
-    writes = [call for section in sections for call in section.writes]
-    gaps = sorted(gap for group in by_lock(sections) for gap in _vacant(group))
-    return {
-        "elected": len(sections),
-        "resigned": sum(section.freed_at is not None for section in sections),
-        "died": sum(section.lost for section in sections),
-        "stopped": sum(any(map(_is_stopped, section.writes)) for section in sections),
-        "written": sum(call.is_ok for call in writes),
-        "refused": sum(map(is_refused, writes)),
-        "vacant_ns": {
-            "count": len(gaps),
-            "p50": gaps[len(gaps) // 2] if gaps else None,
-            "longest": gaps[-1] if gaps else None,
-        },
-    }
-
-
 def _is_stopped(call: Call) -> bool:
     """Whether a leader was told to write and did not lead any more."""
-    return call.is_failed and not is_refused(call)
+    return call.is_failed and not lock.is_refused(call)
 
 
-def _vacant(group: Sequence[Section]) -> Iterator[Nanos]:
-    """For each leader that did not resign, from its last sign to the next election."""
-    for section, following in pairwise(group):
+def _vacant(turns: Turns) -> Iterator[Nanos]:
+    """For each leader that did not resign, from its last sign to the next election. A sign is its
+    election, a write that was done, or its death."""
+    for section, following in pairwise(turns):
         if section.freed_at is None:
-            yield max(0, following.start - _last_sign(section))
-
-
-def _last_sign(section: Section) -> Nanos:
-    """When a leader was last known to do something: to be told that it leads, or that a write was
-    done, or to die."""
-    seen = [section.start, *(call.end for call in section.writes if call.is_ok)]
-    if section.lost and section.until is not None:
-        seen.append(section.until)
-    return max(seen)
+            signs = [call.end for call in (section.acquire, *section.writes) if call.is_ok]
+            signs += [section.until] if section.lost and section.until else []
+            yield max(0, following.acquire.end - max(signs))

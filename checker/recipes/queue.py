@@ -20,7 +20,7 @@ unknown: what is lost might still be there.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from weaklink.checker.calls import (
@@ -31,10 +31,11 @@ from weaklink.checker.calls import (
     first_from,
     greatest_before,
     number,
+    position_of,
     setbacks,
 )
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Rule, Violation, counted, edge, who
+from weaklink.checker.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.wording import zxid
@@ -92,10 +93,14 @@ def _is_empty(call: Call) -> bool:
     return call.invoke.f == "take" and call.is_failed and call.last.code == EMPTY
 
 
+def _pair(call: Call) -> Sequence[Any]:
+    """The number and the value of the item that a call says it is about."""
+    is_pair = isinstance(call.result, (list, tuple)) and len(call.result) == 2
+    return call.result if is_pair else (None, None)
+
+
 def _item(call: Call) -> int | None:
-    """The number of the item that a call is about."""
-    value = call.result
-    return number(value[0]) if isinstance(value, (list, tuple)) and len(value) == 2 else None
+    return number(_pair(call)[0])
 
 
 def _number(call: Call) -> int:
@@ -105,52 +110,40 @@ def _number(call: Call) -> int:
 
 def _value(call: Call) -> Any:
     """What was put, or is said to have been taken."""
-    value = call.result
-    if call.invoke.f == "put":
-        return call.invoke.value
-    return value[1] if isinstance(value, (list, tuple)) and len(value) == 2 else None
-
-
-def _position(call: Call) -> int:
-    """The zxid of a call's completion; 0 where it says none."""
-    return call.position or 0
+    return call.invoke.value if call.invoke.f == "put" else _pair(call)[1]
 
 
 def _answered(group: Sequence[Call], f: str) -> list[Call]:
     """The calls of `f` that came out ok and say their item, by zxid."""
     calls = [call for call in answered(group, f) if _item(call) is not None]
-    return sorted(calls, key=lambda call: (_position(call), call.invoke.index))
+    return sorted(calls, key=lambda call: (position_of(call), call.invoke.index))
 
 
-def _action(call: Call) -> str:
+def _did(call: Call) -> str:
     verb = "put" if call.invoke.f == "put" else "took"
-    return f"{verb} item {_item(call)} of queue {call.invoke.key}"
+    return f"{who(call)} {verb} item {_item(call)} of queue {call.invoke.key} {at_zxid(call)}"
 
 
-# Q1 and Q2
+def _had(call: Call) -> str:
+    return f"{who(call)} had {'put' if call.invoke.f == 'put' else 'taken'}"
 
 
 def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
-    first: dict[Any, Call] = {}
-    for take in by_end(takes):
-        for name in (("number", _item(take)), ("value", str(_value(take)))):
-            other = first.setdefault(name, take)
-            if other is take:
+    """Q1."""
+    first: dict[str, Call] = {}
+    for b in by_end(takes):
+        for what in (f"item {_item(b)}", f"value {_value(b)}"):
+            if (a := first.setdefault(what, b)) is b:
                 continue
-            what = f"item {_item(take)}" if name[0] == "number" else f"value {_value(take)}"
-            text = (
-                f"{who(other)} and {who(take)} both took {what} of queue {take.invoke.key}, at "
-                f"zxid {zxid(_position(other))} and at zxid {zxid(_position(take))}"
-            )
-            forces = (
-                edge(other, take, "order", f"took {what}"),
-                edge(take, other, "order", f"took {what}"),
-            )
-            yield Violation(TWICE, text, take, (other,), forces)
+            text = f"{who(a)} and {who(b)} both took {what} of queue {b.invoke.key}, "
+            text += f"{at_zxid(a)} and {at_zxid(b)}"
+            forces = (edge(a, b, "order", f"took {what}"), edge(b, a, "order", f"took {what}"))
+            yield Violation(TWICE, text, b, (a,), forces)
             break
 
 
 def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
+    """Q2."""
     asked = {str(call.invoke.value): call for call in group if call.invoke.f == "put"}
     highest_before = greatest_before(answered(asked.values(), "put"), _number)
     for take in takes:
@@ -163,9 +156,8 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
             why = f"which {who(put)} put only later"
         elif put.is_ok and _item(put) != _item(take):
             why = f"though {who(put)} had put it as item {_item(put)}"
-        elif put.is_ok and 0 < _position(take) <= _position(put):
-            at, there = zxid(_position(take)), zxid(_position(put))
-            why = f"at zxid {at}, though {who(put)} put it only at zxid {there}"
+        elif put.is_ok and 0 < position_of(take) <= position_of(put):
+            why = f"{at_zxid(take)}, though {who(put)} put it only {at_zxid(put)}"
         elif put.is_unsure and (top := highest_before(put)) and _number(top) > _number(take):
             why = f"though item {_number(top)} had been put before {who(put)} put it"
         else:
@@ -176,56 +168,35 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
         yield Violation(NOWHERE, text + why, take, core, forces)
 
 
-# Q3
-
-
 def _order(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Puts, or takes, by zxid: numbers must grow."""
-    for top, call in setbacks(filter(_position, calls), _number):
-        before, after = zxid(top.position), zxid(call.position)
-        text = f"{who(call)} {_action(call)} at zxid {after}, though {who(top)} had "
-        text += f"{_verb(top)} the higher {_item(top)} at zxid {before}"
-        forces = (
-            edge(top, call, "order", f"{before}, then {after}"),
-            edge(call, top, "order", f"{_item(call)} is below {_item(top)}"),
-        )
+    """Q3 for puts, or takes, by zxid: numbers must grow."""
+    for top, call in setbacks(filter(position_of, calls), _number):
+        text = f"{_did(call)}, though {_had(top)} the higher {_item(top)} {at_zxid(top)}"
+        forces = (then(top, call), edge(call, top, "order", f"{_item(call)} is below {_item(top)}"))
         yield Violation(ORDER, text, call, (top,), forces)
 
 
-def _verb(call: Call) -> str:
-    return "put" if call.invoke.f == "put" else "taken"
-
-
 def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Zxids against real time: one that was called after another had returned comes after it."""
+    """Q3 for real time: one that was called after another had returned has a higher zxid."""
     first: Call | None = None  # of those with higher zxids, the first that returned
-    for call in sorted(filter(_position, calls), key=_position, reverse=True):
+    for call in sorted(filter(position_of, calls), key=position_of, reverse=True):
         if first is not None and first.end < call.invoke.time:
-            there, at = zxid(_position(first)), zxid(_position(call))
-            text = (
-                f"{who(call)} {_action(call)} at zxid {at}, though {who(first)} had {_verb(first)} "
-                f"item {_item(first)} at zxid {there} before it asked"
-            )
-            forces = (
-                edge(first, call, "rt"),
-                edge(call, first, "order", f"{at}, then {there}"),
-            )
-            yield Violation(ORDER, text, call, (first,), forces)
+            text = f"{_did(call)}, though {_had(first)} item {_item(first)} {at_zxid(first)}"
+            forces = (edge(first, call, "rt"), then(call, first))
+            yield Violation(ORDER, f"{text} before it asked", call, (first,), forces)
         if first is None or call.end < first.end:
             first = call
 
 
-# Q4
-
-
 def _lost(puts: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
-    """Items that must have been there when a take went past them: since when a take of each may
-    have happened, against what shows that it was gone."""
-    called = _called(group)
-    takes = answered(group, "take")
+    """Q4: items that must have been there when a take went past them. A take may have deleted its
+    item from its call on, and any item if it does not say which."""
+    tries = [call for call in calls_of(group, "take") if not call.is_failed]
+    called = {_item(call): call.invoke.time for call in reversed(tries)}  # the first of each
+    takes = [call for call in answered(tries, "take") if _item(call) is not None]
     taken = {_item(call): call for call in takes}
     empties = by_end(filter(_is_empty, group))
-    first_take = first_from((call for call in takes if _item(call) is not None), _number)
+    first_take = first_from(takes, _number)
     for put in puts:
         item = _number(put)
         since = min(called.get(item, FOREVER), called.get(None, FOREVER))
@@ -233,49 +204,31 @@ def _lost(puts: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
         past = by_end(filter(None, (empty, first_take(item + 1))))
         if past and since > past[0].end:
             yield _passed(put, past[0])
-        else:
-            yield from _there(put, taken.get(item), empties)
+        elif item in taken and position_of(put):
+            there = range(position_of(put), position_of(taken[item]))
+            if empty := next((call for call in empties if position_of(call) in there), None):
+                yield _missed(put, empty, taken[item])
 
 
-def _there(put: Call, take: Call | None, empties: Sequence[Call]) -> Iterator[Violation]:
-    """Where a take found nothing at a zxid at which the item was there."""
-    if take is None or not _position(put):
-        return
-    for gone in empties:
-        if _position(put) <= _position(gone) < _position(take):
-            at, since, until = (zxid(_position(call)) for call in (gone, put, take))
-            text = (
-                f"{who(gone)} found queue {put.invoke.key} empty at zxid {at}, though item "
-                f"{_item(put)} was there from {since}, when {who(put)} put it, to {until}, when "
-                f"{who(take)} took it"
-            )
-            forces = (
-                edge(put, gone, "order", f"{since}, then {at}"),
-                edge(gone, take, "order", f"{at}, then {until}"),
-                edge(take, gone, "unseen", "must be gone first"),
-            )
-            yield Violation(LOST, text, gone, (put, take), forces)
-            return
-
-
-def _called(group: Iterable[Call]) -> dict[int | None, int]:
-    """By item, when the first take that may have deleted it was called; None: of those of unknown
-    outcome that do not say their item."""
-    called: dict[int | None, int] = {}
-    for call in group:
-        if call.invoke.f == "take" and not call.is_failed:
-            called.setdefault(_item(call), call.invoke.time)
-    return called
+def _missed(put: Call, empty: Call, take: Call) -> Violation:
+    """A take that found nothing at a zxid at which an item was there."""
+    text = (
+        f"{who(empty)} found queue {put.invoke.key} empty {at_zxid(empty)}, though item "
+        f"{_item(put)} was there from {zxid(put.position)}, when {who(put)} put it, to "
+        f"{zxid(take.position)}, when {who(take)} took it"
+    )
+    first = edge(take, empty, "unseen", "must be gone first")
+    return Violation(LOST, text, empty, (put, take), (then(put, empty), then(empty, take), first))
 
 
 def _passed(put: Call, gone: Call) -> Violation:
-    at = f"{who(put)} had put {_value(put)} as item {_item(put)} of queue {put.invoke.key} at "
-    at += f"zxid {zxid(_position(put))}"
     if _is_empty(gone):
-        did = f"{who(gone)} found the queue empty"
-        kind, label = "rt", "then it was empty"
+        did, why = "found the queue empty", edge(put, gone, "rt", "then it was empty")
     else:
-        did = f"{who(gone)} took the higher item {_item(gone)}"
-        kind, label = "order", f"{_item(put)}, then {_item(gone)}"
-    text = f"{at}, but {did}, and nobody had asked to take {_item(put)} by then"
-    return Violation(LOST, text, gone, (put,), (edge(put, gone, kind, label),))
+        did = f"took the higher item {_item(gone)}"
+        why = edge(put, gone, "order", f"{_item(put)}, then {_item(gone)}")
+    text = (
+        f"{_had(put)} {_value(put)} as item {_item(put)} of queue {put.invoke.key} {at_zxid(put)}, "
+        f"but {who(gone)} {did}, and nobody had asked to take {_item(put)} by then"
+    )
+    return Violation(LOST, text, gone, (put,), (why,))

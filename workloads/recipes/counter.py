@@ -18,7 +18,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.recipes.counter import Count, Retries
+from weaklink.checker.recipes.counter import Count
+from weaklink.checker.recipes.herd import Retries
 from weaklink.harness import generator as gen
 from weaklink.harness.clock import SECOND, Nanos, duration
 from weaklink.harness.contracts.protocol import ClientCore, NodeId

@@ -22,7 +22,8 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any
 
-from weaklink.checker.recipes.lock import Atomicity, Herd, Lock, Messages, Progress
+from weaklink.checker.recipes.herd import Herd, Messages
+from weaklink.checker.recipes.lock import Atomicity, Lock, Progress
 from weaklink.harness import generator as gen
 from weaklink.harness.clock import MS, SECOND, duration
 from weaklink.harness.contracts.protocol import ClientCore, NodeId

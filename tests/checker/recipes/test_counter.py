@@ -8,7 +8,8 @@ import pytest
 
 from tests.checker.by_hand import call, merged
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.recipes.counter import BACK, LOST, TWICE, Count, Retries
+from weaklink.checker.recipes.counter import BACK, LOST, TWICE, Count
+from weaklink.checker.recipes.herd import Retries
 from weaklink.checker.violation import Rule
 from weaklink.harness.contracts.checker import Result
 

@@ -6,7 +6,8 @@ from typing import Any
 
 from tests.checker.by_hand import call, fault, h, merged
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.recipes.lock import Atomicity, Herd, Progress
+from weaklink.checker.recipes.herd import Herd
+from weaklink.checker.recipes.lock import Atomicity, Progress
 from weaklink.harness.contracts.checker import Result
 
 SECOND = 1000  # in ms

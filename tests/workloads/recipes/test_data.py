@@ -13,7 +13,7 @@ from tests.workloads.fake_zookeeper import World
 from tests.workloads.recipe_run import losing, run
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.recipes.counter import most
+from weaklink.checker.recipes.herd import most
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.protocol import ClientCore

@@ -9,7 +9,7 @@ import pytest
 from tests.workloads.recipe_run import run
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.recipes.lock import messages
+from weaklink.checker.recipes.herd import messages
 from weaklink.harness.clock import duration
 from weaklink.harness.commands.paragraph import reasons
 from weaklink.harness.contracts.checker import VALID, Result
