@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any
-
-from msgspec import Struct, field
 
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.contracts.nemesis import kind_of
@@ -35,18 +32,6 @@ EVIDENCE: dict[str, tuple[str, ...]] = {
 }
 
 
-class _Package(Struct):
-    """What is known of one package of faults."""
-
-    kind: str
-    fs: set[str] = set()
-    whys: list[str] = []
-    counts: Counter[str] = field(default_factory=Counter)
-    asked: int = 0
-    installed: int = 0
-    ends: int = 0
-
-
 class Faults:
     """The checker `faults`: valid where every package of faults took hold at least once and did
     something, else unknown: also where one is only ever healed, since the run was over before its
@@ -60,26 +45,28 @@ class Faults:
 
     def check(self, history: History, budget: Budget) -> Result:
         """Figures for each package: asked, installed, and what the drivers counted."""
-        seen = _packages(history)
-        kinds = {kind for kind, _ in seen}
+        packages = sorted(_packages(history).items())
+        kinds = {kind for (kind, _), _ in packages}
         problems = [f"no {kind} was ever asked for" for kind in self._expected if kind not in kinds]
-        problems += [what for name in sorted(seen) if (what := _problem(seen[name]))]
-        data = {" ".join(filter(None, name)): _figures(seen[name]) for name in sorted(seen)}
+        data = {}
+        for (kind, package), seen in packages:
+            data[f"{kind} {package}" if package else kind] = figures = _figures(seen)
+            problems += filter(None, [_problem(kind, seen, Counter(figures))])
         if problems and self._must:
             return Result(UNKNOWN, "; ".join(problems), data)
         return Result(VALID, None, data)
 
 
-def _packages(history: History) -> dict[tuple[str, str], _Package]:
+def _packages(history: History) -> dict[tuple[str, str], list[Event]]:
     """What the nemesis did, by kind and package. An op without a report names no package: it is
     counted with the first of its kind."""
-    packages: dict[tuple[str, str], _Package] = {}
+    packages: dict[tuple[str, str], list[Event]] = {}
     for event in sorted(events(history), key=_is_silent):
         if kind := kind_of(event.f):
             name = kind.name, event.package
             if _is_silent(event):
                 name = next((name for name in packages if name[0] == kind.name), (kind.name, ""))
-            _add(packages.setdefault(name, _Package(kind.name)), event, event.f in kind.starts)
+            packages.setdefault(name, []).append(event)
     return packages
 
 
@@ -87,39 +74,43 @@ def _is_silent(event: Event) -> bool:
     return event.done is None or not event.state
 
 
-def _add(seen: _Package, event: Event, starts: bool) -> None:
-    if starts:
-        seen.fs.add(event.f)
-        seen.asked += 1
-    if _is_silent(event):
-        if starts:
-            seen.whys.append("it never came back" if event.done is None else "it says nothing")
-        return
-    if not starts:
-        seen.ends += 1
-    elif event.state == INSTALLED:
-        seen.installed += 1
-    elif event.why:
-        seen.whys.append(event.why)
-    seen.counts.update({name: int(n) for name, n in event.proof.items() if type(n) in (int, float)})
+def _is_start(event: Event) -> bool:
+    return (kind := kind_of(event.f)) is not None and event.f in kind.starts
 
 
-def _problem(seen: _Package) -> str | None:
+def _figures(seen: Sequence[Event]) -> dict[str, int]:
+    heard = [event for event in seen if not _is_silent(event)]
+    counts: Counter[str] = Counter()
+    for event in heard:
+        counts.update({name: int(n) for name, n in event.proof.items() if type(n) in (int, float)})
+    installed = sum(_is_start(event) and event.state == INSTALLED for event in heard)
+    figures = {"asked": sum(map(_is_start, seen)), "installed": installed}
+    return figures | dict(sorted(counts.items()))
+
+
+def _problem(kind: str, seen: Sequence[Event], counts: Counter[str]) -> str | None:
     """Why a package's faults prove nothing, or None."""
-    if not seen.asked:
-        return f"no {seen.kind} was ever asked for"  # an end op alone: it heals what never began
-    if not seen.installed:
-        whys = ", ".join(dict.fromkeys(seen.whys)) or "no reason given"
-        return f"{seen.kind} was asked for {_times(seen.asked)} and never took hold ({whys})"
-    if seen.counts["to be wiped"] and not seen.counts["wiped"]:
-        return f"{seen.kind} was to wipe disks, and wiped none"
-    for what in (seen.kind, *sorted(seen.fs)):
+    starts = list(filter(_is_start, seen))
+    if not starts:
+        return f"no {kind} was ever asked for"  # an end op alone: it heals what never began
+    if not counts["installed"]:
+        whys = ", ".join(filter(None, dict.fromkeys(map(_why, starts)))) or "no reason given"
+        return f"{kind} was asked for {_times(len(starts))} and never took hold ({whys})"
+    if counts["to be wiped"] and not counts["wiped"]:
+        return f"{kind} was to wipe disks, and wiped none"
+    for what in (kind, *sorted({event.f for event in starts})):
         nothing, *needs = EVIDENCE.get(what, ("",))
-        if needs and not any(seen.counts[name] for name in needs):
-            if not seen.ends:
+        if needs and not any(counts[name] for name in needs):
+            if all(_is_start(event) or _is_silent(event) for event in seen):
                 return f"{what} was never healed, so nothing proves that it did anything"
-            return f"{what} was installed {_times(seen.installed)} but {nothing}"
+            return f"{what} was installed {_times(counts['installed'])} but {nothing}"
     return None
+
+
+def _why(start: Event) -> str:
+    if start.done is None:
+        return "it never came back"
+    return start.why if start.state else "it says nothing"
 
 
 def _times(count: int) -> str:
@@ -129,11 +120,3 @@ def _times(count: int) -> str:
     ('once', '3 times')
     """
     return "once" if count == 1 else f"{count} times"
-
-
-def _figures(seen: _Package) -> dict[str, Any]:
-    return {
-        "asked": seen.asked,
-        "installed": seen.installed,
-        **{name: seen.counts[name] for name in sorted(seen.counts)},
-    }

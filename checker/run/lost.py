@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.calls import answered, calls_of, name_of
+from weaklink.checker.calls import answered, by_key, calls_of, grouped, name_of
 from weaklink.checker.violation import Rule, Violation, edge, result_of
 from weaklink.harness import wording
 from weaklink.harness.clock import Nanos, show
@@ -16,17 +16,15 @@ from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
 from weaklink.harness.history import Call, History
 
 
-class Key(Struct):
-    """What is known of one set, `name` in words: elements by what came of their add (those that
-    were acknowledged with that call), and the last read through each node ("": nobody knows through
-    which) with what it saw; and the first read that had an element more than once."""
+class _Element(Struct, frozen=True):
+    """An element of the set `key` that is wrong, with the add that was acknowledged and the reads
+    that show it. `since` is when a missing one was acknowledged."""
 
-    name: str
-    acknowledged: dict[Any, Call]
-    refused: set[Any]
-    asked: set[Any]
-    seen: dict[str, tuple[Call, set[Any]]]
-    twice: dict[Any, Call]
+    key: str
+    value: Any
+    added: Call | None = None
+    reads: Sequence[Call] = ()
+    since: Nanos = -1
 
 
 class Lost:
@@ -49,28 +47,35 @@ class Lost:
     def check(self, history: History, budget: Budget) -> Result:
         """Invalid where an element is lost, missing at a node, unexpected, or there twice; unknown
         where nobody read at the end."""
-        keys = _keys(history.calls)
-        lost, strange, twice = _Elements(), _Elements(), _Elements()
-        missing: dict[str, _Elements] = {}
+        adds = calls_of(history.calls, "add")
+        over = max((call.end for call in adds), default=0)
+        reads = grouped(answered(history.calls, "elements"), lambda call: name_of(call.invoke.key))
+        lost, strange, twice = list[_Element](), list[_Element](), list[_Element]()
+        missing: dict[str, list[_Element]] = {}
         acknowledged = recovered = 0
-        for key in keys:
-            if not key.seen:
-                return Result(UNKNOWN, f"set {key.name} was not read after all adds were over")
-            somewhere = set().union(*(seen for _, seen in key.seen.values()))
-            for element, added in key.acknowledged.items():
-                lacking = [node for node, (_, seen) in key.seen.items() if element not in seen]
-                calls = [added, *(key.seen[node][0] for node in lacking)]
-                if len(lacking) == len(key.seen):
-                    lost.add(key.name, element, calls)
+        for asked in by_key(adds):
+            key = asked[0].invoke.key
+            name, its_reads = "" if key is UNSET else str(key), reads.get(name_of(key), [])
+            last = {read.served_by: read for read in its_reads if read.invoke.time > over}
+            if not last:
+                return Result(UNKNOWN, f"set {name} was not read after all adds were over")
+            seen = {node: set(read.result or ()) for node, read in last.items()}
+            added = {call.invoke.value: call for call in asked if call.is_ok}
+            for value, add in added.items():
+                lacking = [node for node in seen if value not in seen[node]]
+                gone = _Element(name, value, add, [last[node] for node in lacking], add.end)
+                if len(lacking) == len(seen):
+                    lost.append(gone)
                     continue
                 for node in lacking:
-                    missing.setdefault(node or "a node", _Elements()).add(key.name, element, calls)
-            for element in sorted((somewhere - key.asked) | (somewhere & key.refused), key=repr):
-                strange.add(key.name, element)
-            for element in key.twice:
-                twice.add(key.name, element)
-            acknowledged += len(key.acknowledged)
-            recovered += len((somewhere & key.asked) - set(key.acknowledged) - key.refused)
+                    missing.setdefault(node or "a node", []).append(gone)
+            somewhere = set().union(*seen.values())
+            possible = {call.invoke.value for call in asked}
+            possible -= {call.invoke.value for call in asked if call.is_failed}
+            strange += [_Element(name, value) for value in sorted(somewhere - possible, key=repr)]
+            twice += [_Element(name, v, added.get(v), [read]) for v, read in _repeated(its_reads)]
+            acknowledged += len(added)
+            recovered += len(somewhere & possible - added.keys())
         data: dict[str, Any] = {
             "acknowledged": acknowledged,
             "lost": len(lost),
@@ -79,102 +84,59 @@ class Lost:
             "unexpected": len(strange),
             "duplicated": len(twice),
         }
-        gone = {"lost": lost} if lost else {}
-        gone |= {f"missing at {node}": some for node, some in sorted(missing.items())}
+        absent = {"lost": lost} if lost else {}
+        absent |= {f"missing at {node}": some for node, some in sorted(missing.items())}
         causes, shown = [], list[Violation]()
-        for how, some in gone.items():
+        for how, some in absent.items():
             count = f"{len(some):,} of {acknowledged:,} acknowledged elements"
-            causes.append(f"{count} are {how}: {some}")
-            shown.append(_gone(count, how, *some.first))
+            causes.append(f"{count} are {how}: {_listed(some)}")
+            shown.append(_gone(count, how, min(some, key=lambda one: one.since)))
         if strange:
-            causes.append(f"elements that nobody had added: {strange}")
-            said = f"the set holds {strange}, which nobody had added successfully"
+            causes.append(f"elements that nobody had added: {_listed(strange)}")
+            said = f"the set holds {_listed(strange)}, which nobody had added successfully"
             shown.append(Violation(Rule("unexpected element", said), causes[-1]))
         if twice and not self._duplicates:
             are = "element is" if len(twice) == 1 else "elements are"
             said = f"{len(twice):,} {are} there more than once"
-            causes.append(f"{said}: {twice}")
-            shown.append(_twice(said, keys))
+            causes.append(f"{said}: {_listed(twice)}")
+            shown.append(_twice(said, min(twice, key=lambda one: one.reads[0].invoke.index)))
         lacks = None if acknowledged else "nothing was added"
-        return result_of(
-            history, shown[:1] if gone else shown, data, lacks, cause="; ".join(causes)
-        )
+        shown = shown[:1] if absent else shown
+        return result_of(history, shown, data, lacks, cause="; ".join(causes))
 
 
-def _gone(count: str, how: str, added: Call, *reads: Call) -> Violation:
-    """The first element that was acknowledged, and is in none of these last reads."""
-    element = wording.value(added.invoke.value)
-    rule = Rule(f"{element} is missing", f"{count} {how}")
-    edges = [edge(added, read, "rt", rule.name) for read in reads]
-    words = f"{count} are {how}: {element} was the first"
-    return Violation(rule, words, reads[0], [added, *reads[1:]], edges, lost=added)
+def _repeated(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
+    """Each element that a read had more than once, with the first such read."""
+    first: dict[Any, Call] = {}
+    for read in reads:
+        if read.result and len(set(read.result)) < len(read.result):
+            first |= {v: read for v, n in Counter(read.result).items() if n > 1 and v not in first}
+    return first.items()
 
 
-def _twice(headline: str, keys: Sequence[Key]) -> Violation:
-    """The first read that had an element more than once."""
-    reads = [(read, element, key) for key in keys for element, read in key.twice.items()]
-    read, element, key = min(reads, key=lambda one: one[0].invoke.index)
-    text = wording.value(element)
+def _gone(count: str, how: str, first: _Element) -> Violation:
+    """An element that was acknowledged, and is in none of some last reads."""
+    added, text = first.added, wording.value(first.value)
+    assert added is not None
+    rule = Rule(f"{text} is missing", f"{count} {how}")
+    edges = [edge(added, read, "rt", rule.name) for read in first.reads]
+    words = f"{count} are {how}: {text} was the first"
+    return Violation(rule, words, first.reads[0], [added, *first.reads[1:]], edges, lost=added)
+
+
+def _twice(headline: str, first: _Element) -> Violation:
+    """A read that had an element more than once."""
+    text, (read,) = wording.value(first.value), first.reads
     rule = Rule(f"{text} is there twice", headline)
-    added = [key.acknowledged[element]] if element in key.acknowledged else []
+    added = [first.added] if first.added else []
     edges = [edge(add, read, "seen", rule.name) for add in added]
     words = f"{text} was added once, and is there more than once"
     return Violation(rule, words, read, added, edges)
 
 
-class _Elements:
-    """Elements of sets: how many, which were the first, and since when. `first` is the add that was
-    acknowledged first, and the reads without its element."""
-
-    def __init__(self) -> None:
-        self._elements: list[tuple[Nanos, str, str]] = []
-        self.first: Sequence[Call] = ()
-
-    def add(self, key: str, element: Any, calls: Sequence[Call] = ()) -> None:
-        """Count an element; of a missing one, `calls` are its add and the reads without it."""
-        time = calls[0].end if calls else -1
-        if calls and (not self.first or time < self.first[0].end):
-            self.first = calls
-        self._elements.append((time, key, wording.value(element)))
-
-    def __len__(self) -> int:
-        return len(self._elements)
-
-    def __str__(self) -> str:
-        first = sorted(self._elements, key=lambda one: one[0])
-        since, key, _ = first[0]
-        one_set = all(name == key for _, name, _ in first)
-        listed = wording.few(
-            [text if one_set else f"{text} of set {name}" for _, name, text in first]
-        )
-        return listed if since < 0 else f"{listed}, acknowledged from {show(since)} on"
-
-
-def _keys(calls: Sequence[Call]) -> list[Key]:
-    adds = calls_of(calls, "add")
-    over = max((call.end for call in adds), default=0)
-    keys: dict[Hashable, Key] = {}
-    for call in adds:
-        key = keys.setdefault(name_of(call.invoke.key), Key(_name(call), {}, set(), set(), {}, {}))
-        key.asked.add(call.invoke.value)
-        if call.is_ok:
-            key.acknowledged[call.invoke.value] = call
-        elif call.is_failed:
-            key.refused.add(call.invoke.value)
-    for call in answered(calls, "elements"):
-        done, name = call.last, name_of(call.invoke.key)
-        if name not in keys:
-            continue
-        seen = set(done.value or ())
-        if len(seen) < len(done.value or ()):
-            for element, times in Counter(done.value).items():
-                if times > 1:
-                    keys[name].twice.setdefault(element, call)
-        if call.invoke.time > over:
-            node = done.node if done.node is not UNSET else call.invoke.node
-            keys[name].seen["" if node is UNSET else str(node)] = call, seen
-    return list(keys.values())
-
-
-def _name(call: Call) -> str:
-    return "" if call.invoke.key is UNSET else str(call.invoke.key)
+def _listed(elements: Sequence[_Element]) -> str:
+    """The first few, and since when they were acknowledged."""
+    ordered = sorted(elements, key=lambda one: one.since)
+    since, has_sets = ordered[0].since, len({one.key for one in ordered}) > 1
+    text = wording.few(wording.value(e.value) + f" of set {e.key}" * has_sets for e in ordered)
+    return text if since < 0 else f"{text}, acknowledged from {show(since)} on"
