@@ -11,20 +11,20 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, explaining
-from weaklink.checker.calls import Unfit
+from weaklink.checker.calls import Unfit, tally
 from weaklink.checker.compiled import may_pay
 from weaklink.checker.decide.decide import KeyVerdict
 from weaklink.checker.decide.rounds import Reached, Rounds, deciding
 from weaklink.checker.encode.encode import encode
-from weaklink.checker.encode.tasks import Encoded
+from weaklink.checker.encode.tasks import Encoded, Tasks
 from weaklink.checker.explain.explain import explain
 from weaklink.checker.explain.words.any_model import NO_ORDER
 from weaklink.checker.explain.words.phrases import say_at
 from weaklink.checker.explain.words.undecided import say_undecided, undecided
 from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
-from weaklink.checker.violation import of_keys
+from weaklink.checker.violation import of_keys, with_others
 from weaklink.harness import wording
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.fault_interval import background
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
@@ -108,9 +108,68 @@ class Linearizable:
                 ask_for_unique_values(encoded)
         except Unfit as error:
             return Result(UNKNOWN, str(error))
-        judged = _Judged(encoded, model)
-        judged.decide_all(budget, self.memory_limit, self.jobs, self.watch)
-        return judged.result(history, budget, explained=EXPLAINED if self.explain else 0)
+        keys, tasks = encoded.keys, encoded.tasks
+        verdicts, reached, stopped = self._decide(model, tasks, budget)
+        bad = [place for place, verdict in verdicts.items() if not verdict.valid]
+        if len(bad) > 1:
+            bad.sort(key=lambda place: _when(history, verdicts[place].at))
+        data = {
+            "operations": encoded.ops,
+            "ok": encoded.ok,
+            "keys": len(tasks),
+            "decided": len(verdicts),
+            "invalid_keys": [keys[p] for p in bad],
+            "algorithms": tally(verdict.algorithm for verdict in verdicts.values()),
+        }
+        if not bad and len(verdicts) == len(tasks):
+            return Result(VALID, None, data)
+        if not bad:
+            left = [undecided(history, keys[p], tasks[p], reached[p]) for p in sorted(reached)]
+            data["undecided"] = msgspec.to_builtins(left)
+            return Result(UNKNOWN, say_undecided(stopped or "", history, len(keys), left), data)
+        if not self.explain:
+            return Result(INVALID, say_at(history, verdicts[bad[0]].at).whole + NO_ORDER, data)
+        faults, budget = background(history), explaining(budget)
+        anomalies = tuple(
+            explain(history, model, keys[p], tasks[p], verdicts[p], faults, budget)
+            for p in bad[:EXPLAINED]
+        )
+        said = anomalies[0].headline + of_keys(anomalies[0].key, len(bad))
+        return with_others(Result(INVALID, "", data, anomalies, said), len(bad) - 1, "key", "keys")
+
+    def _decide(
+        self, model: Model, tasks: Sequence[Tasks], budget: Budget
+    ) -> tuple[dict[int, KeyVerdict], dict[int, Reached], str | None]:
+        """The verdicts by the place of their key, how far the other keys came, and why there are
+        others. Easy keys come first."""
+        verdicts: dict[int, KeyVerdict] = {}
+
+        def report(place: int, verdict: KeyVerdict) -> None:
+            verdicts[place] = verdict
+            if self.watch:
+                self.watch(len(verdicts), len(tasks))
+
+        def left() -> dict[int, Tasks]:
+            return {place: tasks[place] for place in range(len(tasks)) if place not in verdicts}
+
+        if len(tasks) > 1 and may_pay(0):
+            from weaklink.checker.decide.together import decide_together
+
+            decide_together(model, tasks, report, budget)
+        rounds = Rounds(deciding(model, left()), self.memory_limit, report)
+        if self.jobs > 1 and len(tasks) - len(verdicts) > 1:
+            from weaklink.checker.decide.workers import Workers, patience
+
+            rounds.run(budget, patience())
+            if len(rounds.reached) > 1 and not rounds.stopped:
+                rounds.close()
+                workers = Workers(self.jobs, report, rounds.reached)
+                workers.run(model, left(), self.memory_limit, budget)
+                if not workers.failed:
+                    return verdicts, workers.reached, workers.stopped
+                rounds = Rounds(deciding(model, left()), self.memory_limit, report)
+        rounds.run(budget)
+        return verdicts, rounds.reached, rounds.stopped
 
     def online(self, *, apart: bool) -> Any:
         """What judges by the same terms while a history is recorded (checker/online.py); `apart` in
@@ -125,106 +184,9 @@ class Linearizable:
         return Watcher(online)
 
 
-class _Judged:
-    """The keys of one history and what was found of each."""
-
-    def __init__(self, encoded: Encoded, model: Model) -> None:
-        self._encoded = encoded
-        self._model = model
-        self.verdicts: dict[int, KeyVerdict] = {}
-        self.reached: dict[int, Reached] = {}
-        self.stopped: str | None = None
-
-    def decide_all(self, budget: Budget, memory_limit: int, jobs: int, watch: Watch | None) -> None:
-        """Decide every key, easy ones first, until the budget is spent; those that are not decided
-        soon in processes of their own, where there may be several."""
-        tasks = self._encoded.tasks
-        count = len(tasks)
-
-        def report(place: int, verdict: KeyVerdict) -> None:
-            self.verdicts[place] = verdict
-            if watch:
-                watch(len(self.verdicts), count)
-
-        if count > 1 and may_pay(0):
-            from weaklink.checker.decide.together import decide_together
-
-            decide_together(self._model, tasks, report, budget)
-        keys = {place: tasks[place] for place in range(count) if place not in self.verdicts}
-        if not keys:
-            return
-        rounds = Rounds(deciding(self._model, keys), memory_limit, report)
-        if jobs > 1 and len(keys) > 1:
-            from weaklink.checker.decide.workers import Workers, patience
-
-            rounds.run(budget, patience())
-            left = {place: keys[place] for place in rounds.reached}
-            if len(left) > 1 and not rounds.stopped:
-                rounds.close()
-                workers = Workers(jobs, report, rounds.reached)
-                workers.run(self._model, left, memory_limit, budget)
-                if not workers.failed:
-                    self.reached, self.stopped = workers.reached, workers.stopped
-                    return
-                left = {place: left[place] for place in workers.reached}
-                rounds = Rounds(deciding(self._model, left), memory_limit, report)
-        rounds.run(budget)
-        self.reached, self.stopped = rounds.reached, rounds.stopped
-
-    def result(self, history: History, budget: Budget, explained: int) -> Result:
-        """The verdict over all keys; of the first `explained` invalid ones also why."""
-        bad = [place for place, verdict in self.verdicts.items() if not verdict.valid]
-        if len(bad) > 1:
-            bad.sort(key=lambda place: self._when(history, place))
-        data = self._data(bad)
-        if bad and not explained:
-            return Result(INVALID, say_at(history, self.verdicts[bad[0]].at).whole + NO_ORDER, data)
-        if bad:
-            anomalies = self._explain(history, bad[:explained], budget)
-            left = len(bad) - 1
-            more = f" (and {left} more {'key' if left == 1 else 'keys'})" if left else ""
-            said = anomalies[0].headline + of_keys(anomalies[0].key, len(bad))
-            return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
-        if len(self.verdicts) < len(self._encoded.tasks):
-            return self._unknown(history)
-        return Result(VALID, None, data)
-
-    def _when(self, history: History, place: int) -> tuple[int, int]:
-        """When a key's violation was complete."""
-        at = self.verdicts[place].at
-        return history.ops[history.partner[at]].time, at
-
-    def _explain(
-        self, history: History, places: Sequence[int], budget: Budget
-    ) -> tuple[Anomaly, ...]:
-        faults, budget = background(history), explaining(budget)
-        keys, tasks = self._encoded.keys, self._encoded.tasks
-        return tuple(
-            explain(history, self._model, keys[p], tasks[p], self.verdicts[p], faults, budget)
-            for p in places
-        )
-
-    def _data(self, bad: Sequence[int]) -> dict[str, Any]:
-        encoded = self._encoded
-        by = [verdict.algorithm for verdict in self.verdicts.values()]
-        return {
-            "operations": encoded.ops,
-            "ok": encoded.ok,
-            "keys": len(encoded.tasks),
-            "decided": len(self.verdicts),
-            "invalid_keys": [encoded.keys[p] for p in bad],
-            "algorithms": {name: by.count(name) for name in sorted(set(by))},
-        }
-
-    def _unknown(self, history: History) -> Result:
-        """What is known of a history that is not decided."""
-        keys, tasks = self._encoded.keys, self._encoded.tasks
-        left = [
-            undecided(history, keys[place], tasks[place], reached)
-            for place, reached in sorted(self.reached.items())
-        ]
-        data = self._data(()) | {"undecided": [msgspec.to_builtins(key) for key in left]}
-        return Result(UNKNOWN, say_undecided(self.stopped or "", history, len(keys), left), data)
+def _when(history: History, at: int) -> tuple[int, int]:
+    """When the violation at this operation was complete."""
+    return history.ops[history.partner[at]].time, at
 
 
 def _comparing(model: Model) -> Any:

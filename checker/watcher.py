@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import pickle
-import subprocess
 import sys
 
 import msgspec
@@ -15,7 +14,6 @@ from weaklink.harness.contracts.checker import Alarm
 from weaklink.harness.history import encode
 from weaklink.harness.op import Op
 
-GRACE = 2.0  # seconds for the process to end by itself once nobody feeds it
 MOST_AT_ONCE = 1 << 16  # bytes
 
 
@@ -33,8 +31,7 @@ class Watcher:
         self._in, self._out = self._process.stdin.fileno(), self._process.stdout.fileno()
         os.set_blocking(self._in, False)
         os.set_blocking(self._out, False)
-        given = pickle.dumps(online)
-        self._unsent = bytearray(len(given).to_bytes(8, "big") + given)
+        self._unsent = bytearray(pickle.dumps(online))
         self._heard = bytearray()
         self.alarm: Alarm | None = None
         self._is_over = False
@@ -44,32 +41,19 @@ class Watcher:
         if self._is_over:
             return
         self._unsent += encode(op)
-        self._send()
+        try:
+            while self._unsent:
+                del self._unsent[: os.write(self._in, self._unsent[:MOST_AT_ONCE])]
+        except BlockingIOError:
+            pass  # it is busy judging
+        except BrokenPipeError:
+            self._is_over = True
         self.hear()
 
     def close(self) -> None:
         """End the process."""
-        process = self._process
-        assert process.stdin is not None and process.stdout is not None
-        try:
-            process.stdin.close()
-            process.wait(GRACE)
-        except (OSError, subprocess.TimeoutExpired):
-            process.kill()
-            process.wait()
-        finally:
-            process.stdout.close()
-
-    def _send(self) -> None:
-        try:
-            while self._unsent:
-                sent = os.write(self._in, self._unsent[:MOST_AT_ONCE])
-                del self._unsent[:sent]
-        except BlockingIOError:
-            pass  # it is busy judging
-        except BrokenPipeError:
-            self.hear()
-            self._is_over = True
+        with self._process:  # which closes its pipes, and waits for it
+            self._process.kill()
 
     def hear(self) -> None:
         """Take the alarm, if there is one by now."""
@@ -85,11 +69,9 @@ class Watcher:
 def main() -> None:
     """Judge a history while it is recorded, in the process that a Watcher feeds: the standard input
     says what to judge by, and then one op a line; the alarm goes to the standard output."""
-    given = sys.stdin.buffer
-    size = int.from_bytes(given.read(8), "big")
-    online: Online = pickle.loads(given.read(size))
+    online: Online = pickle.load(sys.stdin.buffer)
     decoder = msgspec.json.Decoder(Op)
-    for line in given:
+    for line in sys.stdin.buffer:
         online.feed(decoder.decode(line))
         if online.alarm is not None:
             sys.stdout.buffer.write(msgspec.json.encode(online.alarm) + b"\n")

@@ -40,16 +40,20 @@ class Convergence:
             others = {n: d for n, d in history.dumps.items() if n not in self._nodes}
             kinds = [*_groups(dumps), *alike(others)]
         data = {"digests": {node: dump.digest for node, dump in sorted(history.dumps.items())}}
+        late: list[str] = []
         for some in kinds:
-            groups = by_digest({n: d for n, d in some.items() if n not in behind(some)})
+            lagging = _behind(some)
+            late += lagging.values()
+            digests = {node: some[node].digest for node in sorted(some) if node not in lagging}
+            by_digest = grouped(digests, digests.__getitem__)
+            groups = sorted(by_digest.values(), key=lambda nodes: (-len(nodes), nodes))
             if len(groups) > 1:
                 shown = " | ".join(f"[{' '.join(nodes)}]" for nodes in groups)
-                where = _differences(*[(nodes[0], some[nodes[0]].state) for nodes in groups[:2]])
+                where = _differences(some, groups[0][0], groups[1][0])
                 cause = f"nodes hold different states at the end: {shown}{where}"
                 one, other = (", ".join(nodes) for nodes in groups[:2])
                 said = f"the replicas disagree: {other} and {one} ended with different data"
                 return result_of(history, [Violation(Rule("diverged", said), cause)], data)
-        late = [words for some in kinds for words in behind(some).values()]
         if late:
             return Result(UNKNOWN, f"{'; '.join(late)} at the end", data)
         is_all = bool(dumps) and set(self._nodes) == set(dumps)
@@ -61,7 +65,7 @@ class Convergence:
         return result_of(history, [], data, lacks)
 
 
-def behind(dumps: Mapping[NodeId, Dump]) -> dict[NodeId, str]:
+def _behind(dumps: Mapping[NodeId, Dump]) -> dict[NodeId, str]:
     """How far each node has come, in words, whose state is another than that of the node that has
     come farthest, and whose log is the beginning of that one's, as far back as both are kept."""
     lagging = {}
@@ -101,21 +105,14 @@ def _groups(dumps: Mapping[NodeId, Dump]) -> list[dict[NodeId, Dump]]:
     return [{node: dumps[node] for node in nodes} for nodes in groups]
 
 
-def by_digest(dumps: Mapping[NodeId, Dump]) -> list[list[NodeId]]:
-    """The nodes in groups that hold the same, the largest group first."""
-    groups = grouped(sorted(dumps), lambda node: dumps[node].digest)
-    return sorted(groups.values(), key=lambda nodes: (-len(nodes), nodes))
-
-
-def _differences(one: tuple[NodeId, Any], other: tuple[NodeId, Any]) -> str:
+def _differences(dumps: Mapping[NodeId, Dump], one: NodeId, other: NodeId) -> str:
     """Which keys two nodes hold differently, and what; nothing where their states say no keys."""
-    (name, a), (its_name, b) = ((node, _by_key(state)) for node, state in (one, other))
+    a, b = _by_key(dumps[one].state), _by_key(dumps[other].state)
     keys = [key for key in {**a, **b} if a.get(key, ABSENT) != b.get(key, ABSENT)]
     if not keys:
         return ""
-    differences = [
-        f"{key} ({_held(a, key)} at {name}, {_held(b, key)} at {its_name})" for key in keys
-    ]
+    held = [(key, wording.value(a.get(key)), wording.value(b.get(key))) for key in keys]
+    differences = [f"{key} ({this} at {one}, {that} at {other})" for key, this, that in held]
     return f"; {len(differences):,} of {len({**a, **b}):,} keys differ: {wording.few(differences)}"
 
 
@@ -131,10 +128,6 @@ def _by_key(state: Any) -> dict[str, Any]:
         return {}
     rows = [row for row in state if isinstance(row, (list, tuple)) and len(row) > 1]
     return {wording.value(row[0]): row[1] if len(row) == 2 else row[1:] for row in rows}
-
-
-def _held(state: Mapping[str, Any], key: str) -> str:
-    return wording.value(state[key]) if key in state else "nothing"
 
 
 def _answering(history: History) -> set[NodeId]:
