@@ -11,15 +11,14 @@ known, and each rule is a sort or one replay of the log.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Any
 
 from weaklink.checker.calls import first_from, greatest_before, greatest_so_far, grouped, tally
 from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others
 from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
-from weaklink.checker.zookeeper.place import Witness, log_rules, witness
+from weaklink.checker.zookeeper.place import Witness, log_rules, misplaced, witness
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
@@ -34,7 +33,7 @@ from weaklink.checker.zookeeper.request import (
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison
 from weaklink.checker.zookeeper.tree import Replay
-from weaklink.checker.zookeeper.watch import Watches, watch_rules
+from weaklink.checker.zookeeper.watch import Watches
 from weaklink.harness.clock import MS, show
 from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.fault_interval import FaultInterval, intervals
@@ -91,19 +90,18 @@ def _by_zxids(
     history: History, known: Witness, budget: Budget, *, by_creates: bool = False
 ) -> Result:
     """The verdict by as many rules as the budget allows. `by_creates`: see `Replay`."""
-    log, watches = known.log, Watches(history, known.requests)
-    replay = Replay(watches.paths, by_creates=by_creates)
-    comparison = Comparison(known, replay)
+    log, replay = known.log, Replay(by_creates=by_creates)
+    watches, comparison = Watches(history, known, replay), Comparison(known, replay)
     jumps = [fault for fault in intervals(history) if fault.kind == "clock"]
     violations: list[Violation] = []
     lacks = None
     for rules in (  # generators: each is only run in its turn, and the last two need the replay
         log_rules(known),
-        known.misplaced,
-        order_rules(known.requests, known.writes, log.births | watches.births),
+        misplaced(known),
+        order_rules(known, log.births | watches.births),
         comparison.run(),
-        ended_early(log, known.requests, comparison.closed, jumps),
-        watch_rules(watches, known, replay, comparison.closed),
+        ended_early(known, comparison.closed, jumps),
+        watches.rules(comparison.closed),
     ):
         violations += rules
         if stopped := budget.expired():
@@ -154,15 +152,9 @@ def _various(violations: Sequence[Violation]) -> list[Violation]:
     return [*firsts, *(one for one in violations[: 2 * DRAWN] if one not in firsts)][:DRAWN]
 
 
-Write = tuple[int, Request]  # a write's zxid, and the request
-
-
-def order_rules(
-    requests: Sequence[Request], placed: Sequence[Write], births: Mapping[str, int]
-) -> Iterator[Violation]:
-    """What breaks Z1, Z2, Z4, Z5 or Z6. `placed` are the writes with their zxids (also those whose
-    outcome the clients were not told, from the log), by zxid; `births` the zxids at which sessions
-    were made, where that is known.
+def order_rules(known: Witness, births: Mapping[str, int]) -> Iterator[Violation]:
+    """What breaks Z1, Z2, Z4, Z5 or Z6. `births` are the zxids at which sessions were made, where
+    that is known.
 
     Z1 no two writes share a zxid, and of two updates the one that returned before the other was
       called has the smaller zxid. A sync is an update in real time: it confirms an index, of which
@@ -175,99 +167,77 @@ def order_rules(
     All by prefix maxima, O(n log n). Source: the guarantee is that of the ZooKeeper paper (USENIX
     ATC 2010, section 2.3): linearizable writes, and FIFO client order.
     """
-    yield from _shared(placed)
-    floors: dict[int, Request] = {}
-    yield from _real_time(requests, placed, floors)
-    yield from _foreseen(requests, placed)
-    for chain in sessions(requests).values():
-        yield from _session(chain, floors, births.get(chain[0].session or "", 0))
+    last_write = greatest_before((r for r in known.writes if not r.is_unsure), zxid_of)
+    yield from _shared(known.writes)
+    yield from _real_time(known, last_write)
+    yield from _foreseen(known)
+    for chain in _sessions(known):
+        yield from _session(chain, last_write, births.get(chain[0].session or "", 0))
 
 
-def sessions(requests: Sequence[Request]) -> dict[Any, list[Request]]:
+LastWrite = Callable[[Request], Request | None]  # the latest that was answered before a call
+RETURNED = "rt", "returned before it was called"
+IN_TURN = "session", "comes before it in the session"
+
+
+def _sessions(known: Witness) -> list[list[Request]]:
     """The requests that say their zxid, in the order of each session. Where they have no number in
     a session, a process is its own; where some name their session, those that do not are left out:
     a process may have gone on with another."""
-    named = any(r.session is not None for r in requests)
-    told = (r for r in requests if r.position is not None and (r.session is not None or not named))
+    named = any(r.session is not None for r in known.requests)
+    told = (r for r in known.told if r.session is not None or not named)
     chains = grouped(told, lambda r: (r.session, r.invoke.process) if r.seq is None else r.session)
-    for chain in chains.values():
-        chain.sort(key=lambda r: (r.seq or 0, r.at))
-    return chains
+    return [sorted(chain, key=lambda r: r.seq or 0) for chain in chains.values()]
 
 
-def _shared(placed: Sequence[Write]) -> Iterator[Violation]:
-    for (p, a), (q, b) in pairwise(placed):
-        if p != q:
-            continue
-        a, b = sorted((a, b), key=lambda r: r.ret)
-        words = f"{who(a)} and {who(b)} were both given {zxid(p)}, which only one write can have"
-        edges = [edge(*pair, "ww", f"both at zxid {zxid(p)}") for pair in ((a, b), (b, a))]
-        yield Violation(TWICE, words, b, (a,), edges, last_line(b, a))
+def _shared(writes: Sequence[Request]) -> Iterator[Violation]:
+    for pair in pairwise(writes):
+        if pair[0].position == pair[1].position:
+            (a, b), p = sorted(pair, key=lambda r: r.ret), zxid(pair[0].position)
+            words = f"{who(a)} and {who(b)} were both given {p}, which only one write can have"
+            edges = [edge(a, b, "ww", f"both at zxid {p}"), edge(b, a, "ww", f"both at zxid {p}")]
+            yield Violation(TWICE, words, b, (a,), edges, last_line(b, a))
 
 
-def _real_time(
-    requests: Sequence[Request], placed: Sequence[Write], floors: dict[int, Request]
-) -> Iterator[Violation]:
-    """Z1; `floors` gets, for each sync, the latest of the writes acknowledged before its call."""
-    syncs = [r for r in requests if r.kind == SYNC and r.position is not None and r.is_ok]
-    zxids = {r.at: p for p, r in placed} | {r.at: zxid_of(r) for r in syncs}
-    updates = sorted([*(r for _, r in placed), *syncs], key=lambda r: (r.call, r.at))
-    writes = (r for r in updates if r.kind != SYNC and not r.is_unsure)
-    last_write, last_sync = (greatest_before(rs, lambda r: zxids[r.at]) for rs in (writes, syncs))
-    for r in updates:
-        p, write, sync = zxids[r.at], last_write(r), last_sync(r)
-        if write and r.kind == SYNC:
-            floors[r.at] = write
-        if write and p < zxids[write.at]:  # the same zxid is `_shared`
-            yield _out_of_order(zxids[write.at], write, p, r)
-        elif sync and (p < zxids[sync.at] or (p == zxids[sync.at] and r.kind != SYNC)):
-            yield _out_of_order(zxids[sync.at], sync, p, r)
+def _real_time(known: Witness, last_write: LastWrite) -> Iterator[Violation]:
+    syncs = [r for r in known.told if r.kind == SYNC and r.is_ok]
+    last_sync = greatest_before(syncs, zxid_of)
+    for r in (*known.writes, *syncs):
+        p, write, sync = zxid_of(r), last_write(r), last_sync(r)
+        if write and p < zxid_of(write):  # the same zxid is `_shared`
+            yield _out_of_order(write, r)
+        elif sync and (p < zxid_of(sync) or (p == zxid_of(sync) and r.kind != SYNC)):
+            yield _out_of_order(sync, r)
 
 
-def _out_of_order(p: int, first: Request, q: int, later: Request) -> Violation:
+def _out_of_order(first: Request, later: Request) -> Violation:
+    p, q = zxid(first.position), zxid(later.position)
     ended = "was over" if first.kind == SYNC else "had been answered"
     gap, how = f"{show(later.call - first.ret)} before", "not after" if p == q else "before"
     if later.kind == SYNC:
-        words = (
-            f"{who(later)} confirmed only {zxid(q)}, though {who(first)} {ended} at zxid "
-            f"{zxid(p)}, {gap} the sync was called"
-        )
+        rule, words = STALE_SYNC, f"{who(later)} confirmed only {q}, though {who(first)} {ended} "
+        words += f"at zxid {p}, {gap} the sync was called"
     else:
-        words = (
-            f"{who(later)} was put at zxid {zxid(q)}, {how} {who(first)} at zxid {zxid(p)}, which "
-            f"{ended} {gap} it was called"
-        )
-    edges = (
-        edge(first, later, "rt", "returned before it was called"),
-        edge(later, first, "zxid", f"{zxid(q)} is {how} {zxid(p)}"),
-    )
-    rule = STALE_SYNC if later.kind == SYNC else REORDERED
+        rule, words = REORDERED, f"{who(later)} was put at zxid {q}, {how} {who(first)} "
+        words += f"at zxid {p}, which {ended} {gap} it was called"
+    edges = edge(first, later, *RETURNED), edge(later, first, "zxid", f"{q} is {how} {p}")
     return Violation(rule, words, later, (first,), edges, last_line(later, first))
 
 
-def _foreseen(requests: Sequence[Request], placed: Sequence[Write]) -> Iterator[Violation]:
+def _foreseen(known: Witness) -> Iterator[Violation]:
     """Z4: of all writes up to a reply's zxid, none was called after the reply."""
-    zxids = [p for p, _ in placed]
-    latest = greatest_so_far((r for _, r in placed), lambda r: r.call)
-    for r in requests:
-        if r.position is None or r.kind == WRITE:  # two writes against real time: that is Z1
-            continue
-        i = bisect_right(zxids, r.position)
-        if not i or (write := latest[i - 1]).call <= r.ret:
-            continue
-        gap = show(write.call - r.ret)
-        seen = f"{zxid(r.position)}, of which {who(write)} is part"
-        words = f"{who(r)} was answered from {seen}, {gap} before that was asked"
-        forces = (
-            edge(r, write, "rt", "returned before it was called"),
-            edge(write, r, "wr", f"is part of {zxid(r.position)}"),
-        )
-        yield Violation(FORESEEN, words, r, (write,), forces, last_line(r, write))
+    zxids, latest = [*map(zxid_of, known.writes)], greatest_so_far(known.writes, lambda r: r.call)
+    for r in (r for r in known.told if r.kind != WRITE):  # two writes against real time: that is Z1
+        i = bisect_right(zxids, zxid_of(r))
+        if i and (write := latest[i - 1]).call > r.ret:
+            p, gap = zxid(r.position), show(write.call - r.ret)
+            seen = f"{p}, of which {who(write)} is part"
+            words = f"{who(r)} was answered from {seen}, {gap} before that was asked"
+            edges = edge(r, write, *RETURNED), edge(write, r, "wr", f"is part of {p}")
+            yield Violation(FORESEEN, words, r, (write,), edges, last_line(r, write))
 
 
-def _session(
-    chain: Sequence[Request], floors: Mapping[int, Request], own: int
-) -> Iterator[Violation]:
+def _session(chain: Sequence[Request], last_write: LastWrite, own: int) -> Iterator[Violation]:
     top: Request | None = None  # the request with the greatest zxid so far
     newest: Request | None = None  # the same without syncs
     sync: Request | None = None  # the sync that must have seen most
@@ -286,8 +256,8 @@ def _session(
             top = r
         if r.kind != SYNC and p >= zxid_of(newest):
             newest = r
-        if zxid_of(floors.get(r.at)) > zxid_of(synced):
-            sync, synced = r, floors[r.at]
+        if r.kind == SYNC and r.is_ok and zxid_of(write := last_write(r)) > zxid_of(synced):
+            sync, synced = r, write
 
 
 def _older_than_session(r: Request, own: int) -> Violation:
@@ -304,19 +274,14 @@ def _is_back(r: Request, top: Request) -> bool:
 
 
 def _stale(r: Request, sync: Request, write: Request) -> Violation:
-    p, q = zxid_of(r), zxid_of(write)
-    gap = show(sync.call - write.ret)
+    p, q, gap = zxid(r.position), zxid(write.position), show(sync.call - write.ret)
     words = (
-        f"{who(r)} was answered from zxid {zxid(p)}, though a sync of its session had come before "
-        f"it, and {who(write)} had been answered at zxid {zxid(q)}, {gap} before that sync was "
-        "called"
+        f"{who(r)} was answered from zxid {p}, though a sync of its session had come before it, "
+        f"and {who(write)} had been answered at zxid {q}, {gap} before that sync was called"
     )
-    forces = (
-        edge(write, sync, "rt", "returned before it was called"),
-        edge(sync, r, "session", "comes before it in the session"),
-        edge(r, write, "rw", f"saw only {zxid(p)}, which is before {zxid(q)}"),
-    )
-    return Violation(STALE, words, r, (write, sync), forces, last_line(r, sync))
+    missed = edge(r, write, "rw", f"saw only {p}, which is before {q}")
+    edges = edge(write, sync, *RETURNED), edge(sync, r, *IN_TURN), missed
+    return Violation(STALE, words, r, (write, sync), edges, last_line(r, sync))
 
 
 def _back(r: Request, top: Request) -> Violation:
@@ -333,18 +298,12 @@ def _back(r: Request, top: Request) -> Violation:
             rule = Rule(f"{rule.name} after a move", said, "Z6")
         elif r.kind == READ and top.kind == WRITE:
             rule = OWN_WRITE
-    edges = (
-        edge(top, r, "session", "comes before it in the session"),
-        edge(r, top, "rw", f"{p} is before {q}"),
-    )
+    edges = edge(top, r, *IN_TURN), edge(r, top, "rw", f"{p} is before {q}")
     return Violation(rule, words, r, (top,), edges, last_line(r, top))
 
 
 def ended_early(
-    log: Log,
-    requests: Sequence[Request],
-    closed: Mapping[str, int],
-    jumps: Sequence[FaultInterval],
+    known: Witness, closed: Mapping[str, int], jumps: Sequence[FaultInterval]
 ) -> Iterator[Violation]:
     """The sessions that expired within their timeout of a write; `closed` says at which zxid each
     session ended. Of those that a clock jumped for meanwhile (`jumps`) nothing is said: a leader
@@ -359,10 +318,10 @@ def ended_early(
     When a session had ended at the latest is the earliest return of any reply from a state at or
     after its end. What a session's timeout is, and whether it expired or was closed, is in the log.
     """
-    expired = {name: at for name, at in closed.items() if at in log.expired}
+    log, told = known.log, known.told
+    expired = {name: z for name, z in closed.items() if (end := log.at(z)) and end.expired is True}
     if not expired or not log.timeouts:
         return
-    told = [r for r in requests if r.position is not None]
     first_reply = first_from(told, zxid_of)
     done = (r for r in told if r.kind == WRITE and zxid_of(r) < expired.get(r.session or "", 0))
     for name, writes in grouped(done, lambda r: r.session or "").items():

@@ -11,29 +11,28 @@ judged where values are unique.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
-from itertools import pairwise
+from itertools import combinations, pairwise
 from operator import itemgetter
 from typing import Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.calls import Unfit
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.violation import Rule
-from weaklink.checker.zookeeper.chain import REGISTER, Chains, Registers, chains
-from weaklink.checker.zookeeper.log import Log
+from weaklink.checker.zookeeper.chain import REGISTER, Chains
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READ, Request, requests, who
+from weaklink.checker.zookeeper.request import READ, Request, requests, who, zxid_of
 from weaklink.checker.zookeeper.search import MOST_REMEMBERED, sequential
 from weaklink.checker.zookeeper.state import UPDATES
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, Replay
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
-from weaklink.harness.op import INVOKE
 from weaklink.harness.wording import zxid
 
 LINEARIZABLE = "linearizable"
@@ -141,24 +140,17 @@ def _linearizable(history: History, witness: Witness | None, budget: Budget) -> 
     asked = witness or requests(history)
     if asked.foreign:
         return Result(UNKNOWN, f"the requests of {', '.join(asked.foreign)} are not in the history")
-    if {r.f for r in asked.requests} <= REGISTER:
-        return Linearizable(CasRegister()).check(_without_syncs(history), budget)
+    if (fs := {r.f for r in asked.requests}) <= REGISTER:
+        if "sync" in fs:  # it changes nothing that registers could tell
+            history = History([op for op in history.ops if op.f != "sync"])
+        return Linearizable(CasRegister()).check(history, budget)
     if witness is None:
         return Result(UNKNOWN, "the answers name no zxid")
     log = witness.log
-    if log.why is not None or not log.is_whole:
+    if not log.is_whole:
         return Result(UNKNOWN, log.why or "the nodes' logs do not go back to the first entry")
     stale = first_stale(witness)
     return Result(VALID) if stale is None else Result(INVALID, stale)
-
-
-def _without_syncs(history: History) -> History:
-    """The history of the registers alone: a sync changes nothing that they could tell."""
-    gone = {at for at, op in enumerate(history.ops) if op.f == "sync" and op.type == INVOKE}
-    gone |= {history.partner[at] for at in gone}
-    if not gone:
-        return history
-    return History([op for at, op in enumerate(history.ops) if at not in gone])
 
 
 def _sequential(own: Result, history: History, witness: Witness | None, budget: Budget) -> Result:
@@ -170,7 +162,7 @@ def _sequential(own: Result, history: History, witness: Witness | None, budget: 
     return sequential(history, budget, MOST_REMEMBERED if witness is None else MOST_SEARCHED)
 
 
-REGISTER_READS = frozenset({"read", "cas"})
+Changes = Sequence[tuple[int, str]]  # the zxid and the kind of each
 
 
 def first_stale(witness: Witness) -> str | None:
@@ -183,58 +175,41 @@ def first_stale(witness: Witness) -> str | None:
     a place in its stretch so that real time is kept; the earliest place that real time allows is
     always the best one. One sweep over the events, O(n log n), after one replay of the log.
     """
-    requests = witness.requests
-    changes = _changes(requests, witness.log)
-    written = {r.at: p for p, r in witness.writes}
-    events = []
-    for r in requests:
-        if r.kind == READ and r.position is None:
-            continue
-        events.append((r.call, 0, r.at, r))
-        if not r.is_unsure:
-            events.append((r.ret, 1, r.at, r))
-    events.sort(key=lambda event: event[:3])
-    reached = 0  # the highest place of all that has returned
-    floors: dict[int, int] = {}
-    for _, is_return, at, r in events:
-        own = written.get(at)
-        if not is_return:
-            floors[at] = reached
-            if own is not None and own <= reached and r.kind != READ:
-                words = f"what was told before {who(r)} was called is of {zxid(reached)} or later"
-                return f"{words}, and it is at zxid {zxid(own)}"
-        elif r.kind == READ:
-            place = _earliest(r, floors[at], changes[r.path or "/", r.f in REGISTER_READS])
-            if place is None:
-                words = f"{who(r)} was told what was right at zxid {zxid(r.position)}"
-                return f"{words}, but {zxid(floors[at])} had been told of before"
-            reached = max(reached, place)
-        elif own is not None:
-            reached = max(reached, own)
-    return None
-
-
-Changes = Sequence[tuple[int, str]]  # the zxid and the kind of each
-
-
-def _changes(requests: Sequence[Request], log: Log) -> dict[tuple[str, bool], Changes]:
-    """The changes of each path that was read: all of them, and (True) those of its data alone.
-    Where a multi made several, only the last one counts."""
-    replay = Replay({r.path for r in requests if r.kind == READ and r.path is not None})
-    for entry in log.entries:
+    replay = Replay()
+    for entry in witness.log.entries:
         if entry.error is None and entry.type in UPDATES:
             replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
-    return {
-        (path, of_data): [*{z: kind for z, kind in changes if kind != CHILD or not of_data}.items()]
-        for path, changes in replay.changes.items()
-        for of_data in (False, True)
-    }
+
+    @cache
+    def changes(path: str, of_data: bool) -> Changes:
+        """Where a multi made several, only the last one counts."""
+        return [*dict(c for c in replay.changes[path] if c[1] != CHILD or not of_data).items()]
+
+    placed = [*witness.writes, *(r for r in witness.told if r.kind == READ)]
+    events = [(time, i, r.at, r) for r in placed for i, time in enumerate((r.call, r.ret))]
+    reached = 0  # the highest place of all that has returned
+    floors: dict[int, int] = {}
+    for _, is_return, at, r in sorted(events):
+        place = r.position
+        if not is_return:
+            floors[at] = reached
+            if r.kind != READ and zxid_of(r) <= reached:
+                words = f"what was told before {who(r)} was called is of {zxid(reached)} or later"
+                return f"{words}, and it is at zxid {zxid(place)}"
+            continue
+        if r.kind == READ:
+            place = _earliest(r, floors[at], changes(r.path or "/", r.f in REGISTER))
+        if place is None:
+            words = f"{who(r)} was told what was right at zxid {zxid(r.position)}"
+            return f"{words}, but {zxid(floors[at])} had been told of before"
+        reached = max(reached, place)
+    return None
 
 
 def _earliest(r: Request, floor: int, changes: Changes) -> int | None:
     """The first zxid from `floor` on at which the answer to a read is right."""
-    position = r.position or 0
-    if not r.is_ok and r.last.observed is UNSET and r.f in REGISTER_READS:
+    position = zxid_of(r)
+    if r.f in REGISTER and r.seen is UNSET:
         return min(position, floor)  # it tells nothing
     seen, due = (bisect_right(changes, z, key=itemgetter(0)) for z in (position, floor))
     if changes[seen - 1][1] == DELETED if seen else r.path != "/":  # the znode was not there
@@ -244,20 +219,17 @@ def _earliest(r: Request, floor: int, changes: Changes) -> int | None:
     return None if due > seen else max(floor, changes[seen - 1][0] if seen else 0)
 
 
-GUARANTEES = ("read your writes", "monotonic reads", "monotonic writes", "writes follow reads")
+GUARANTEES = {  # whether the earlier, and the later, of a session's two looks is a write
+    "read your writes": (True, False),
+    "monotonic reads": (False, False),
+    "monotonic writes": (True, True),
+    "writes follow reads": (False, True),
+}
 MOST_PAIRS = 500_000  # compared for a guarantee alone
-
 INITIAL = ("initial",)  # the version before any write
 
-
-class Look(Struct, frozen=True, gc=False):
-    """One session wrote, or saw, a version."""
-
-    wrote: bool
-    version: Any
-
-
-Edge = tuple[Any, Any]  # the older version, the newer; equal where none can be both
+Look = tuple[bool, Any]  # whether a session wrote a version or saw it, and which
+Pairs = Callable[[list[Look]], Iterable[tuple[Look, Look]]]
 
 
 def session_guarantees(history: History, budget: Budget) -> Result:
@@ -282,98 +254,60 @@ def session_guarantees(history: History, budget: Budget) -> Result:
     if asked.foreign:
         return Result(UNKNOWN, f"the history has {', '.join(asked.foreign)}")
     try:
-        sessions = chains(asked.requests, real_time=False)
+        chains = Chains(asked.requests, real_time=False)
     except Unfit as error:
         return Result(UNKNOWN, str(error))
-    seen = _Observed(sessions)
-    if seen.phantom:
-        cause = f"{who(seen.phantom)} was told what nobody had written"
-        return Result(INVALID, cause, dict.fromkeys(GUARANTEES, INVALID))
-    if all(_is_acyclic(seen.steps(place)) for place in seen.looks):
-        if not seen.repeated:
+    twice = {place for (place, _), links in chains.writers.items() if len(links) > 1}
+    looks: dict[Hashable, dict[int, list[Look]]] = {}  # by place and chain
+    for c, link in ((c, one) for c, chain in enumerate(chains.chains) for one in chain if one.must):
+        mine = [(True, *held) for held in link.written]
+        if (seen := chains.shown(link)) and seen[0] not in twice:
+            if seen[1] is not None and seen not in chains.writers:
+                cause = f"{who(link.request)} was told what nobody had written"
+                return Result(INVALID, cause, dict.fromkeys(GUARANTEES, INVALID))
+            if seen[1] is None and not chains.is_plain:
+                continue
+            mine.insert(0, (False, seen[0], INITIAL if seen[1] is None else seen[1]))
+        for wrote, place, version in mine:
+            if place is not None and place not in twice:
+                looks.setdefault(place, {}).setdefault(c, []).append((wrote, version))
+    places = [list(by_chain.values()) for by_chain in looks.values()]
+    if all(_has_order(sessions, pairwise) for sessions in places):
+        if not twice:
             return Result(VALID, None, dict.fromkeys(GUARANTEES, VALID))
-        return Result(UNKNOWN, f"at {seen.repeated} places a value was written more than once")
-    verdicts = {name: _judge_one(seen, i, budget) for i, name in enumerate(GUARANTEES)}
+        return Result(UNKNOWN, f"at {len(twice)} places a value was written more than once")
+    verdicts = {name: _judge_one(places, wrote, budget) for name, wrote in GUARANTEES.items()}
     broken = [name for name, verdict in verdicts.items() if verdict == INVALID]
     what = ", ".join(broken) if broken else "together, the session guarantees"
     return Result(INVALID, f"{what} {'does' if len(broken) == 1 else 'do'} not hold", verdicts)
 
 
-class _Observed:
-    """What each session wrote and saw of each place, in its order."""
-
-    def __init__(self, sessions: Chains) -> None:
-        writers = sessions.writers()
-        anywhere = {value for place, value in writers if place is None}
-        twice = {place for (place, _), links in writers.items() if len(links) > 1}
-        self.repeated = len(twice)
-        self.phantom: Request | None = None
-        self.looks: dict[Hashable, list[list[Look]]] = {}
-        starts_empty = isinstance(sessions.model, Registers)
-        for chain in sessions.chains:
-            by_place: dict[Hashable, list[Look]] = {}
-            for link in chain:
-                if not link.must or link.request is None:
-                    continue
-                shown = link.shown
-                if shown is not None and shown[0] not in twice and shown[1] not in anywhere:
-                    if shown[1] is None and not starts_empty:
-                        continue
-                    if shown[1] is not None and shown not in writers:
-                        self.phantom = self.phantom or link.request
-                    version = INITIAL if shown[1] is None else shown[1]
-                    by_place.setdefault(shown[0], []).append(Look(False, version))
-                for place, value in link.written:
-                    if place is not None and place not in twice:
-                        by_place.setdefault(place, []).append(Look(True, value))
-            for place, looks in by_place.items():
-                self.looks.setdefault(place, []).append(looks)
-
-    def steps(self, place: Hashable) -> Iterator[Edge]:
-        """All that the four say of one place: a session never goes back."""
-        for looks in self.looks[place]:
-            for a, b in pairwise(looks):
-                if a.version != b.version or b.wrote:
-                    yield a.version, b.version
-            for look in looks:
-                if look.version != INITIAL:
-                    yield INITIAL, look.version
-
-    def pairs(self, place: Hashable, first: bool, second: bool) -> Iterator[Edge]:
-        """What one of them says of one place: (wrote, wrote) of the earlier and the later."""
-        for looks in self.looks[place]:
-            before: dict[Any, None] = {}
-            for look in looks:
-                if look.version != INITIAL:
-                    yield INITIAL, look.version
-                if look.wrote == second:
-                    for version in before:
-                        if version != look.version or second:
-                            yield version, look.version
-                if look.wrote == first:
-                    before[look.version] = None
-
-
-WROTE = ((True, False), (False, False), (True, True), (False, True))  # as in GUARANTEES
-
-
-def _judge_one(seen: _Observed, which: int, budget: Budget) -> str:
+def _judge_one(places: list[list[list[Look]]], wrote: tuple[bool, bool], budget: Budget) -> str:
     """One guarantee by itself; unknown where that takes too long."""
+
+    def pairs(looks: list[Look]) -> set[tuple[Look, Look]]:
+        return {(a, b) for a, b in combinations(looks, 2) if (a[0], b[0]) == wrote}
+
     left = MOST_PAIRS
-    for place, sessions in seen.looks.items():
+    for sessions in places:
         left -= sum(len(looks) ** 2 // 2 for looks in sessions)
         if left < 0 or budget.expired():
             return UNKNOWN
-        if not _is_acyclic(seen.pairs(place, *WROTE[which])):
+        if not _has_order(sessions, pairs):
             return INVALID
     return VALID
 
 
-def _is_acyclic(edges: Iterable[Edge]) -> bool:
-    """Whether all versions can be put in an order."""
+def _has_order(sessions: list[list[Look]], pairs: Pairs) -> bool:
+    """Whether the versions of a place have an order in which none of these pairs goes back."""
     sorter = TopologicalSorter[Any]()
-    for older, newer in edges:
-        sorter.add(newer, older)
+    for looks in sessions:
+        for _, version in looks:
+            if version != INITIAL:
+                sorter.add(version, INITIAL)
+        for (_, older), (wrote, newer) in pairs(looks):
+            if wrote or older != newer:
+                sorter.add(newer, older)
     try:
         sorter.prepare()
     except CycleError:

@@ -10,12 +10,24 @@ Writes whose outcome the clients were not told are found by session and number.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from weaklink.checker.calls import grouped
 from weaklink.checker.violation import Rule, Violation, edge
-from weaklink.checker.zookeeper.log import FIELDS, Entry, Log, merge, plain
-from weaklink.checker.zookeeper.request import AT_ITS_PLACE, WRITE, Asked, Request, last_line, who
+from weaklink.checker.zookeeper.log import Entry, Log, merge
+from weaklink.checker.zookeeper.request import (
+    AT_ITS_PLACE,
+    WRITE,
+    Asked,
+    Request,
+    last_line,
+    plain,
+    who,
+    zxid_of,
+)
 from weaklink.checker.zookeeper.tree import flags_of, parts_of
 from weaklink.harness import wording
 from weaklink.harness.history import History
@@ -41,53 +53,107 @@ TWICE = Rule("zxid used twice in the log", "two entries of the log have the same
 class Witness(Struct, frozen=True):
     """A history's requests, the log of its nodes, and the places of the writes in that.
 
-    `writes` have their zxids, and are sorted by them. `by_zxid` has one write of each zxid.
-    `unknown` are writes that may be anywhere, or nowhere, where no log reaches: without an answer,
-    or with one that names no zxid. `misplaced` are those that the log contradicts.
+    `told` are the requests whose answers name a zxid. `writes` are sorted by their zxids; one that
+    was told none has that of the log. `by_zxid` has one write of each zxid. `unknown` are writes
+    that may be anywhere, or nowhere, where no log reaches: without an answer, or with one that
+    names no zxid.
     """
 
     requests: Sequence[Request]
     foreign: tuple[str, ...]
     log: Log
-    writes: Sequence[tuple[int, Request]]
+    told: Sequence[Request]
+    writes: Sequence[Request]
     by_zxid: dict[int, Request]
     unknown: Sequence[Request]
-    misplaced: Sequence[Violation]
 
 
 def witness(history: History, asked: Asked) -> Witness:
     """Match the requests of a history with the log of its nodes."""
-    requests, log = asked.requests, merge(history.dumps)
-    placed: list[tuple[int, Request]] = []
+    log = merge(history.dumps)
+    writes: list[Request] = []
     unknown: list[Request] = []
-    violations: list[Violation] = []
-    for r in requests:
-        if r.kind != WRITE:
-            continue
-        if r.is_ok and r.position is not None:
-            placed.append((r.position, r))
-            if why := _lost(r, r.position, log):
-                words = f"{who(r)} was acknowledged at zxid {zxid(r.position)}, but {why}"
-                violations.append(Violation(LOST, words, r, notes=log.notes(r.position)))
-        elif r.is_failed:
-            _refused(r, log, placed, violations)
+    for r in (r for r in asked.requests if r.kind == WRITE):
+        if r.is_failed:
+            if _at_its_zxid(r, log) or _is_refused_beyond(r, log):
+                writes.append(r)
+        elif r.position is not None:
+            writes.append(r)
         elif entry := log.entry_of(r.session, r.seq):
-            placed.append((entry.position, r))
+            writes.append(replace(r, position=entry.position))
         else:
             unknown.append(r)
-    violations += _passed_over(requests, log)
-    placed.sort(key=lambda p: (p[0], p[1].at))
-    by_zxid: dict[int, Request] = {}
-    for p, r in placed:
-        by_zxid.setdefault(p, r)
-    return Witness(requests, asked.foreign, log, placed, by_zxid, unknown, violations)
+    writes.sort(key=zxid_of)
+    told = [r for r in asked.requests if r.position is not None]
+    by_zxid = {z: alike[0] for z, alike in grouped(writes, zxid_of).items()}
+    return Witness(asked.requests, asked.foreign, log, told, writes, by_zxid, unknown)
+
+
+def log_rules(known: Witness) -> Iterator[Violation]:
+    """What breaks Z7: epochs never go back, no zxid is given twice, and what one node has committed
+    no other has otherwise."""
+    log = known.log
+    if log.clashes:
+        (one, a), (other, b) = log.clashes[min(log.clashes)]
+        first, second = _differing(a, b)
+        text = (
+            f"at place {a.index} of the log {one} holds {first}, and {other} {second}; "
+            f"{len(log.clashes)} places differ"
+        )
+        yield _in_log(DISAGREE, text, (a, b), known)
+    for a, b in pairwise(log.entries):
+        if b.term < a.term or b.position <= a.position:
+            text = (
+                f"entry {b.index} of the log ({b.type}) is at zxid {zxid(b.position)}, and entry "
+                f"{a.index} before it ({a.type}) at zxid {zxid(a.position)}"
+            )
+            yield _in_log(EPOCH if b.term < a.term else TWICE, text, (a, b), known)
+            break
+
+
+def misplaced(known: Witness) -> Iterator[Violation]:
+    """The writes whose answers the log contradicts."""
+    log, writes = known.log, [r for r in known.requests if r.kind == WRITE]
+    for r in writes:
+        if r.is_ok and r.position is not None and (why := _lost(r, r.position, log)):
+            words = f"{who(r)} was acknowledged at zxid {zxid(r.position)}, but {why}"
+            yield Violation(LOST, words, r, notes=log.notes(r.position))
+        elif r.is_failed and r.code in NEVER_DONE and r.f not in ("write", "cas"):
+            entry = _at_its_zxid(r, log) or log.entry_of(r.session, r.seq)
+            if entry and entry.error is None and not _is_refused_beyond(r, log):
+                done = f"it was done, at zxid {zxid(entry.position)}"
+                words = f"{who(r)} was refused ({r.code}), but the log says {done}"
+                yield Violation(DONE, words, r, notes=log.notes(entry.position))
+    if log.is_whole:
+        numbered = (r for r in writes if r.session is not None and r.seq)
+        for of_session in grouped(numbered, lambda r: r.session).values():
+            yield from _passed_over(of_session, log)
+
+
+def is_of(r: Request, entry: Entry) -> bool:
+    """Whether an entry is this request's."""
+    if r.session is not None and r.seq is not None and entry.session is not None and entry.seq:
+        return (entry.session, entry.seq) == (r.session, r.seq)
+    if entry.type not in TYPES.get(r.f, (r.f,)):
+        return False
+    return r.f in ("multi", "close") or entry.value[0] == r.path
+
+
+def _at_its_zxid(r: Request, log: Log) -> Entry | None:
+    """The request's entry, if the log has it at the zxid that was told."""
+    entry = None if r.position is None else log.at(r.position)
+    return entry if entry and is_of(r, entry) else None
+
+
+def _is_refused_beyond(r: Request, log: Log) -> bool:
+    """Whether the tree refused a write at a zxid that no log covers."""
+    return r.position is not None and r.code in CERTAIN and not log.covers(r.position)
 
 
 def _lost(r: Request, position: int, log: Log) -> str | None:
     """What the log has in place of a write that was acknowledged at this zxid. None if it has the
     write, or cannot tell."""
-    entry = log.at(position)
-    if entry is not None and is_of(r, entry):
+    if entry := _at_its_zxid(r, log):
         if entry.error is not None:
             return f"the log says of it that it was refused ({code_of(entry.error)})"
         if not _same_value(r, entry):
@@ -97,66 +163,24 @@ def _lost(r: Request, position: int, log: Log) -> str | None:
         return None
     if elsewhere := log.entry_of(r.session, r.seq):
         return f"it is in the log at zxid {zxid(elsewhere.position)}"
-    if entry is not None:
+    if entry := log.at(position):
         return f"the log has another entry there ({entry.type})"
     return "the log went on without it"
 
 
-def _passed_over(requests: Sequence[Request], log: Log) -> Iterator[Violation]:
-    """Lost writes of which a later one of their session, issued while they were open, was done."""
-    if not log.is_whole:
-        return
-    lost: dict[str, list[Request]] = {}
-    done: dict[str, list[Request]] = {}
-    for r in requests:
-        if r.kind != WRITE or r.session is None or not r.seq:
-            continue
-        entry = log.entry_of(r.session, r.seq)
-        if entry is not None and entry.error is None:
-            done.setdefault(r.session, []).append(r)
-        elif entry is None and r.is_unsure:
-            lost.setdefault(r.session, []).append(r)
-    for session, missing in lost.items():
-        for r in missing:
-            behind = (o for o in done.get(session, ()) if _was_behind(o, r))
-            if later := min(behind, key=lambda o: o.seq or 0, default=None):
-                words = (
-                    f"{who(r)} was lost, but {who(later)}, which its session had issued after it "
-                    "while it was open, was done"
-                )
-                edges = [edge(r, later, "session", "comes before it in the session")]
-                yield Violation(PASSED_OVER, words, later, (r,), edges, last_line(r, later))
-
-
-def _was_behind(later: Request, r: Request) -> bool:
-    """Whether a request of the same session was issued after `r`, and before `r` was over."""
-    return (later.seq or 0) > (r.seq or 0) and (r.done < 0 or later.at < r.done)
-
-
-def _refused(
-    r: Request, log: Log, placed: list[tuple[int, Request]], violations: list[Violation]
-) -> None:
-    entry = log.at(r.position) if r.position is not None else None
-    if entry is not None and is_of(r, entry):
-        placed.append((entry.position, r))
-    elif r.position is not None and r.code in CERTAIN and not log.covers(r.position):
-        placed.append((r.position, r))
-        return
-    else:
-        entry = log.entry_of(r.session, r.seq)
-    if entry and entry.error is None and r.code in NEVER_DONE and r.f not in ("write", "cas"):
-        at = zxid(entry.position)
-        words = f"{who(r)} was refused ({r.code}), but the log says it was done, at zxid {at}"
-        violations.append(Violation(DONE, words, r, notes=log.notes(entry.position)))
-
-
-def is_of(r: Request, entry: Entry) -> bool:
-    """Whether an entry is this request's."""
-    if r.session is not None and r.seq is not None and entry.session is not None and entry.seq:
-        return (entry.session, entry.seq) == (r.session, r.seq)
-    if entry.type not in TYPES.get(r.f, (r.f,)):
-        return False
-    return r.f in ("multi", "close") or plain(entry.value)[:1] == [r.path]
+def _passed_over(writes: Sequence[Request], log: Log) -> Iterator[Violation]:
+    """A session's lost writes of which a later one, issued while they were open, was done."""
+    entries = [(r, log.entry_of(r.session, r.seq)) for r in writes]
+    done = [r for r, entry in entries if entry and entry.error is None]
+    for r in (r for r, entry in entries if entry is None and r.is_unsure):
+        behind = (o for o in done if (o.seq or 0) > (r.seq or 0) and (r.done < 0 or o.at < r.done))
+        if later := min(behind, key=lambda o: o.seq or 0, default=None):
+            words = (
+                f"{who(r)} was lost, but {who(later)}, which its session had issued after it "
+                "while it was open, was done"
+            )
+            edges = [edge(r, later, "session", "comes before it in the session")]
+            yield Violation(PASSED_OVER, words, later, (r,), edges, last_line(r, later))
 
 
 def _same_value(r: Request, entry: Entry) -> bool:
@@ -166,9 +190,7 @@ def _same_value(r: Request, entry: Entry) -> bool:
     if entry.type not in TYPES.get(r.f, (r.f,)):
         return False
     if r.f in ("write", "cas"):
-        return bool(
-            plain(entry.value[:2]) == [r.path, plain(r.value[1] if r.f == "cas" else r.value)]
-        )
+        return bool(plain(entry.value[:2]) == plain(r.update[1]))
     return bool(r.value == entry.value) or _in_full(r.f, r.value) == _in_full(r.f, entry.value)
 
 
@@ -178,35 +200,14 @@ def _in_full(type_: str, value: object) -> object:
     return plain([(f, *p[:2], flags_of(p)) if f == "create" else (f, *p) for f, p in parts])
 
 
-def log_rules(known: Witness) -> Iterator[Violation]:
-    """What breaks Z7: epochs never go back, no zxid is given twice, and what one node has committed
-    no other has otherwise."""
-    log = known.log
-    for clash in log.disagreements[:1]:
-        a, b = clash.entries
-        first, second = _differing(a, b)
-        text = (
-            f"at place {clash.index} of the log {clash.first} holds {first}, and {clash.second} "
-            f"{second}; {len(log.disagreements)} places differ"
-        )
-        yield _in_log(DISAGREE, text, (a, b), known)
-    for a, b in log.backward[:1]:
-        text = (
-            f"entry {b.index} of the log ({b.type}) is at zxid {zxid(b.position)}, and entry "
-            f"{a.index} before it ({a.type}) at zxid {zxid(a.position)}"
-        )
-        yield _in_log(EPOCH if b.term < a.term else TWICE, text, (a, b), known)
-
-
 def _differing(a: Entry, b: Entry) -> tuple[str, str]:
     """Two entries in words, such that they can be told apart: with each other field that differs
     where what they say is the same."""
     phrases = [f"{entry.words} at zxid {zxid(entry.position)}" for entry in (a, b)]
     if phrases[0] != phrases[1]:
         return phrases[0], phrases[1]
-    fields = [name for name in FIELDS if getattr(a, name) != getattr(b, name)]
     one, other = (
-        ", ".join(f"{name} {wording.value(getattr(entry, name))}" for name in fields)
+        ", ".join(f"{name} {wording.value(getattr(entry, name))}" for name in a.differs_in(b))
         for entry in (a, b)
     )
     return f"{phrases[0]} ({one})", f"the same ({other})"
@@ -215,7 +216,7 @@ def _differing(a: Entry, b: Entry) -> tuple[str, str]:
 def _in_log(rule: Rule, text: str, entries: Sequence[Entry], known: Witness) -> Violation:
     """A violation that these entries show, with the requests that made them."""
     makers = ((e, known.by_zxid.get(e.position)) for e in entries)
-    core = [r for e, r in makers if r and (r.session, r.seq) == (e.session, e.seq)]
-    line = last_line(*core) if core else max([0, *(r.done for _, r in known.writes)])
+    core = [r for e, r in makers if r and (r.session, r.seq) == (e.session, e.seq or 0)]
+    line = last_line(*core) if core else max([0, *(r.done for r in known.writes)])
     notes = [f"log, entry {e.index} at zxid {zxid(e.position)}: {e.words}" for e in entries]
     return Violation(rule, text, core[-1] if core else None, core, (), line, notes)

@@ -63,14 +63,30 @@ class Request(Call, frozen=True, gc=False):
         if self.f in ("read", "write", "cas"):
             return f"/k{self.key}"
         value = self.value
-        if isinstance(value, (list, tuple)) and value and self.f != "multi":
+        if is_list(value) and value and self.f != "multi":
             value = value[0]
         return value if isinstance(value, str) else None
 
     @property
     def watches(self) -> bool:
         """Whether it was to leave a watch."""
-        return self.kind == READ and _is_list(self.value, 2) and self.value[1] is True
+        return self.kind == READ and is_list(self.value, 2) and self.value[1] is True
+
+    @property
+    def seen(self) -> Any:
+        """What a read or a refused cas saw in its register; UNSET where it does not say."""
+        if self.is_ok:
+            return self.result
+        return self.last.observed if self.code == "precondition-failed" else UNSET
+
+    @property
+    def update(self) -> tuple[str, Any]:
+        """Type and value of a write, as a tree takes them."""
+        if self.f == "close":
+            return "closeSession", self.session
+        if self.f in ("write", "cas"):
+            return "put", [self.path, self.value if self.f == "write" else self.value[1]]
+        return self.f, self.value
 
 
 class Asked(Struct, frozen=True):
@@ -105,27 +121,36 @@ def fits(f: str, value: Any) -> bool:
     (True, False, True)
     """
     if f in ("exists", "getData", "getChildren"):
-        if isinstance(value, str):
-            return True
-        return _is_list(value, 2) and isinstance(value[0], str) and isinstance(value[1], bool)
+        return isinstance(value, str) or (is_list(value) and [*map(type, value)] == [str, bool])
     if f == "cas":
-        return _is_list(value, 2)
+        return is_list(value, 2)
     if f == "multi":
-        return isinstance(value, (list, tuple)) and all(
-            isinstance(op, (list, tuple)) and bool(op) and op[0] in PARTS and fits(op[0], op[1:])
-            for op in value
+        return is_list(value) and all(
+            is_list(op) and bool(op) and op[0] in PARTS and fits(op[0], op[1:]) for op in value
         )
     if f not in PARTS:
         return True
-    if not (isinstance(value, (list, tuple)) and value and isinstance(value[0], str)):
+    if not (is_list(value) and value and isinstance(value[0], str)):
         return False
     if f == "create":
-        return len(value) == 2 or (len(value) == 3 and isinstance(value[2], (str, type(None))))
+        return len(value) == 2 or (len(value) == 3 and isinstance(value[2], str | None))
     return len(value) == (3 if f == "setData" else 2) and type(value[-1]) is int
 
 
-def _is_list(value: Any, length: int) -> bool:
-    return isinstance(value, (list, tuple)) and len(value) == length
+def is_list(value: Any, length: int | None = None) -> bool:
+    """Whether this is a list or a tuple, of that length if one is given."""
+    return isinstance(value, (list, tuple)) and (length is None or len(value) == length)
+
+
+def plain(value: Any) -> Any:
+    """The value with lists for tuples, as JSON has it.
+
+    >>> plain(("a", ({"b": (1,)},)))
+    ['a', [{'b': [1]}]]
+    """
+    if isinstance(value, dict):
+        return {k: plain(v) for k, v in value.items()}
+    return [plain(v) for v in value] if is_list(value) else value
 
 
 def _request(at: int, op: Op, j: int, done: Op | None) -> Request:
@@ -179,6 +204,7 @@ def shown(violation: Violation, requests: Sequence[Request]) -> Violation:
     Where no request is to blame, the last one before its line stands in."""
     at = violation.at or requests[max(bisect(requests, violation.line, key=lambda r: r.at) - 1, 0)]
     core = {r.invoke.index: r for r in (*violation.core, violation.at) if r}
-    places = [(i, f"zxid {zxid(r.position)}") for i, r in core.items() if r.position is not None]
+    told = ((i, r.position) for i, r in core.items() if r.position is not None and not r.is_unsure)
+    places = [(i, f"zxid {zxid(position)}") for i, position in told]
     in_order = [core[i] for i in sorted(core)]
     return replace(violation.named, at=at, core=in_order, places=places, all_keys=True)

@@ -13,7 +13,8 @@ before it in its chain. These are then left out for good. Two rules keep the sea
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -22,140 +23,21 @@ from weaklink.checker.calls import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.violation import Rule, Violation, result_of
-from weaklink.checker.zookeeper.chain import Chains, Link, chains, session
-from weaklink.checker.zookeeper.request import Request, requests, shown, who
+from weaklink.checker.zookeeper.chain import Chains, Link, State, session
+from weaklink.checker.zookeeper.request import READS, Request, is_list, requests, shown, who
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
 
 MOST_REMEMBERED = 2_000_000  # configurations; about 1 GB
-
-Place = tuple[int, int]  # chain, link
-Configuration = tuple[tuple[int, ...], Any]  # how far each chain has come, state
-
-
-class _GaveUp(Exception):
-    """The search may not go on; the message says why."""
-
-
-def search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> list[Request] | None:
-    """None if there is a legal order of all that certainly took effect and some of what may have.
-    Else the requests at the front of their chains where the search came furthest. Raises _GaveUp.
-    """
-    seeker = _Seeker(chains)
-    first: Configuration = ((0,) * len(chains.chains), chains.model.initial)
-    if seeker.is_done(first):
-        return None
-    seen, stack = {first}, [seeker.next(first)]
-    best = first
-    while stack:
-        configuration = next(stack[-1], None)
-        if configuration is None:
-            stack.pop()
-        elif configuration not in seen:
-            if len(seen) % SLICE == 0 and (why := budget.expired()):
-                raise _GaveUp(why)
-            if len(seen) >= most:
-                raise _GaveUp(f"limit of {most:,} configurations")
-            if seeker.is_done(configuration):
-                return None
-            seen.add(configuration)
-            if sum(configuration[0]) > sum(best[0]):
-                best = configuration
-            stack.append(seeker.next(configuration))
-    return seeker.stuck(best)
-
-
-class _Seeker:
-    """The steps from one configuration to the next."""
-
-    def __init__(self, chains: Chains) -> None:
-        self._chains, self._model = chains.chains, chains.model
-        self._ends = [
-            max((i + 1 for i, link in enumerate(chain) if link.must), default=0)
-            for chain in self._chains
-        ]
-        self._shown = self._read_from(chains.writers())
-
-    def _read_from(
-        self, writers: Mapping[tuple[Hashable, Any], Sequence[Place]]
-    ) -> dict[Place, tuple[Hashable, Any, Place | None]]:
-        """For each read of a value that was written once or never: what it saw, and by whom."""
-        anywhere = {value for place, value in writers if place is None}
-        reads: dict[Place, tuple[Hashable, Any, Place | None]] = {}
-        for c, chain in enumerate(self._chains):
-            for i, link in enumerate(chain):
-                shown = link.shown
-                if shown and shown[1] is not None and shown[1] not in anywhere:
-                    links = writers.get(shown, ())
-                    if len(links) < 2:
-                        reads[c, i] = shown[0], shown[1], links[0] if links else None
-        return reads
-
-    def is_done(self, configuration: Configuration) -> bool:
-        """Whether all that certainly took effect is in the order."""
-        ends = zip(configuration[0], self._ends, strict=True)
-        return all(at >= end for at, end in ends)
-
-    def next(self, configuration: Configuration) -> Iterator[Configuration]:
-        """The configurations after what can come next."""
-        fronts, state = configuration
-        if self._is_hopeless(fronts, state):
-            return
-        open_ = []
-        for c, chain in enumerate(self._chains):
-            for i in range(fronts[c], len(chain)):
-                link = chain[i]
-                if all(fronts[d] >= count for d, count in link.needs):
-                    after = self._model.step(state, link)
-                    if after is not None:
-                        moved = (*fronts[:c], i + 1, *fronts[c + 1 :])
-                        if i == fronts[c] and link.must and link.observes:
-                            yield moved, after
-                            return
-                        open_.append((link, (moved, after)))
-                if link.must:
-                    break
-        yield from (after for _, after in sorted(open_, key=_by_call))
-
-    def _is_hopeless(self, fronts: tuple[int, ...], state: Any) -> bool:
-        """Whether some chain's next read can never be legal again."""
-        for c, chain in enumerate(self._chains):
-            i = fronts[c]
-            while i < len(chain) and not chain[i].must:
-                i += 1
-            shown = self._shown.get((c, i))
-            if shown is None:
-                continue
-            place, value, writer = shown
-            is_past = writer is None or fronts[writer[0]] > writer[1]
-            if is_past and self._model.value(state, place) != value:
-                return True
-        return False
-
-    def stuck(self, configuration: Configuration) -> list[Request]:
-        """The requests that would come next, chain by chain, the first to return first."""
-        waiting = []
-        for c, chain in enumerate(self._chains):
-            rest = (link for link in chain[configuration[0][c] :] if link.must)
-            link = next(rest, None)
-            if link is not None and link.request is not None:
-                waiting.append(link.request)
-        return sorted(waiting, key=lambda r: (r.ret, r.at))
-
-
-def _by_call(step: tuple[Link, Configuration]) -> tuple[bool, int]:
-    """What certainly took effect first, and of that what was called first."""
-    link = step[0]
-    return not link.must, link.request.call if link.request else FOREVER
-
-
 SHOWN = 5  # requests beside the one that cannot be placed
 
 NO_ORDER = Rule(
     "no order explains it", "a client got an answer that no order of the requests explains"
 )
+
+Configuration = tuple[tuple[int, ...], State]  # how far each chain has come, and the state
 
 
 def ordered(history: History, budget: Budget) -> Result:
@@ -182,8 +64,8 @@ def _judged(history: History, budget: Budget, most: int, *, real_time: bool) -> 
         return Result(UNKNOWN, f"the history has {foreign}, which are no requests of the service")
     data = {"operations": len(asked.requests), "algorithm": "search"}
     try:
-        stuck = search(chains(asked.requests, real_time=real_time), budget, most)
-        if stuck is None:
+        stuck = _search(Chains(asked.requests, real_time=real_time), budget, most)
+        if not stuck:
             return Result(VALID, None, data)
         at, *others = _first_stuck(asked.requests, stuck, budget) if real_time else stuck
     except Unfit as error:
@@ -197,6 +79,66 @@ def _judged(history: History, budget: Budget, most: int, *, real_time: bool) -> 
     return replace(result, cause=result.anomalies[0].sentence)
 
 
+class _GaveUp(Exception):
+    """The search may not go on; the message says why."""
+
+
+def _search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> list[Request]:
+    """Nothing if there is a legal order of all that certainly took effect and some of what may
+    have. Else the requests that were due where the search came furthest, the first to return first.
+    """
+    best: Configuration = (0,) * len(chains.chains), chains.initial
+    if not chains.due(best[0]):
+        return []
+    seen, stack = {best}, [_next(chains, *best)]
+    while stack:
+        configuration = next(stack[-1], None)
+        if configuration is None:
+            stack.pop()
+        elif configuration not in seen:
+            if len(seen) % SLICE == 0 and (why := budget.expired()):
+                raise _GaveUp(why)
+            if len(seen) >= most:
+                raise _GaveUp(f"limit of {most:,} configurations")
+            if not chains.due(configuration[0]):
+                return []
+            seen.add(configuration)
+            if sum(configuration[0]) > sum(best[0]):
+                best = configuration
+            stack.append(_next(chains, *configuration))
+    return sorted((link.request for link in chains.due(best[0])), key=lambda r: (r.ret, r.at))
+
+
+def _next(chains: Chains, fronts: tuple[int, ...], state: State) -> Iterator[Configuration]:
+    """The configurations after what can come next: what certainly took effect first, and of that
+    what was called first."""
+    if any(_is_gone(chains, link, fronts, state) for link in chains.due(fronts)):
+        return
+    steps: list[tuple[Link, Configuration]] = []
+    for c, chain in enumerate(chains.chains):
+        for i in range(fronts[c], len(chain)):
+            link = chain[i]
+            is_free = all(fronts[d] >= count for d, count in link.needs)
+            if is_free and (after := chains.step(state, link)) is not None:
+                moved = (*fronts[:c], i + 1, *fronts[c + 1 :]), after
+                if i == fronts[c] and link.must and link.observes:
+                    yield moved
+                    return
+                steps.append((link, moved))
+            if link.must:
+                break
+    steps.sort(key=lambda step: (not step[0].must, step[0].request.call))
+    yield from (moved for _, moved in steps)
+
+
+def _is_gone(chains: Chains, link: Link, fronts: tuple[int, ...], state: State) -> bool:
+    """Whether the value that a link has seen can never be there again."""
+    seen = chains.shown(link)
+    if seen is None or seen[1] is None or len(writers := chains.writers.get(seen, ())) > 1:
+        return False
+    return all(fronts[c] > i for c, i in writers) and not chains.holds(state, seen)
+
+
 def _first_stuck(asked: Sequence[Request], stuck: list[Request], budget: Budget) -> list[Request]:
     """The request whose answer completes the shortest violating prefix, the one before it in its
     session, and those in its way. Where the budget does not allow that, the first that is `stuck`.
@@ -205,18 +147,16 @@ def _first_stuck(asked: Sequence[Request], stuck: list[Request], budget: Budget)
     any update that is called later. So halving finds it.
     """
     ends = sorted({r.ret for r in asked if not r.is_unsure})
-    low, high = 0, len(ends) - 1
-    front: list[Request] = []
+    found: dict[int, list[Request]] = {}
+
+    def has_no_order(time: int) -> bool:
+        found[time] = _search(Chains(_until(asked, time), real_time=True), budget)
+        return bool(found[time])
+
     try:
-        while low < high:
-            middle = (low + high) // 2
-            found = search(chains(_until(asked, ends[middle]), real_time=True), budget)
-            if found is None:
-                low = middle + 1
-            else:
-                high, front = middle, found
-        last = [r for r in asked if r.ret == ends[low]]
-        at = min(last, key=lambda r: (r not in front, r.at))
+        end = ends[bisect_left(ends, True, hi=len(ends) - 1, key=has_no_order)]
+        front = found.get(end, [])
+        at = min((r for r in asked if r.ret == end), key=lambda r: (r not in front, r.at))
     except _GaveUp:
         at, front = stuck[0], stuck
     before = [r for r in asked if session(r) == session(at) and r.ret <= at.call and r.at < at.at]
@@ -236,17 +176,15 @@ def _answer(r: Request) -> str:
     """A request and what came of it."""
     if r.is_failed:
         answer = f"was refused with {r.code}"
-    elif r.f in ("create", "setData", "delete", "multi", "write", "cas", "sync", "close"):
+    elif r.f not in READS:
         answer = "was done"
     else:
         answer = f"was told {wording.value(_brief(r.result))}"
     return f"{who(r)} {answer} at {show(r.ret)}"
 
 
-def _brief(result: object) -> object:
+def _brief(result: Any) -> Any:
     """An answer without its Stat."""
-    if isinstance(result, (list, tuple)) and len(result) == 2 and isinstance(result[1], dict):
+    if is_list(result, 2) and isinstance(result[1], dict):
         return result[0]
-    if isinstance(result, dict):
-        return "a Stat"
-    return result
+    return "a Stat" if isinstance(result, dict) else result

@@ -8,6 +8,7 @@ whole log. They are written from the service's table of operations and the ZooKe
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from functools import cached_property
 from typing import Any
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 
 ANY_VERSION = -1
 CREATED, DELETED, CHANGED, CHILD = "created", "deleted", "changed", "child"
+OF_DATA, OF_CHILDREN = (CREATED, CHANGED, DELETED), (CHILD, DELETED)  # changes that a watch sees
 
 
 class Znode(Struct, frozen=True, gc=False, cache_hash=True):
@@ -208,17 +210,45 @@ class Tree:
         return znode
 
 
+class Changes:
+    """What happened to one path, in the order of the zxids."""
+
+    def __init__(self, changes: Sequence[tuple[int, str]]) -> None:
+        self._zxids, self._kinds = [z for z, _ in changes], [kind for _, kind in changes]
+
+    def between(self, after: int, last: int) -> list[str]:
+        """The kinds of change after one zxid, up to and with another."""
+        return self._kinds[bisect_right(self._zxids, after) : bisect_right(self._zxids, last)]
+
+    def first_after(self, zxid: int) -> tuple[int, str] | None:
+        """Zxid and kind of the next change."""
+        i = bisect_right(self._zxids, zxid)
+        return (self._zxids[i], self._kinds[i]) if i < len(self._zxids) else None
+
+    def is_there(self, zxid: int) -> bool:
+        """Whether the last change up to a zxid left a znode."""
+        i = bisect_right(self._zxids, zxid)
+        return i > 0 and self._kinds[i - 1] != DELETED
+
+
 class Replay(Tree):
     """The tree at one zxid after another. It knows whole Stats, and refuses malformed paths.
 
     `touched` says what last made, changed or removed each path: (zxid, type of entry). `changes`
-    are what watches on a path may fire for: (zxid, kind of change), only for the paths `watched`.
+    are all that happened to each: (zxid, kind of change).
     """
 
-    def __init__(self, watched: Iterable[str] = (), *, by_creates: bool = False) -> None:
+    def __init__(self, *, by_creates: bool = False) -> None:
         super().__init__(by_creates=by_creates)
         self.touched: dict[str, tuple[int, str]] = {}
-        self.changes: dict[str, list[tuple[int, str]]] = {path: [] for path in watched}
+        self.changes: dict[str, list[tuple[int, str]]] = defaultdict(list)
+        self._asked: dict[tuple[str, tuple[str, ...]], Changes] = {}
+
+    def changes_of(self, path: str, kinds: tuple[str, ...]) -> Changes:
+        """A path's changes of these kinds. Ask only when the replay is over."""
+        if (path, kinds) not in self._asked:
+            self._asked[path, kinds] = Changes([c for c in self.changes[path] if c[1] in kinds])
+        return self._asked[path, kinds]
 
     def apply(
         self, type_: str, value: Any, zxid: int, session: Hashable, time: int | None
@@ -229,8 +259,7 @@ class Replay(Tree):
         for path, change, _ in self.changed:
             if change != CHILD:
                 self.touched[path] = zxid, type_
-            if path in self.changes:
-                self.changes[path].append((zxid, change))
+            self.changes[path].append((zxid, change))
         return done
 
     def stat(self, path: str) -> dict[str, Any]:
@@ -294,6 +323,11 @@ def parts_of(type_: str, value: Any) -> list[tuple[str, Sequence[Any]]]:
     if type_ == "multi":
         return [(part[0], part[1:]) for part in value]
     return [(type_, value)] if type_ in ("create", "setData", "delete", "put") else []
+
+
+def paths_of(type_: str, value: Any) -> list[str]:
+    """The znodes that an update names."""
+    return [part[0] for _, part in parts_of(type_, value)]
 
 
 def makes_ephemeral(type_: str, value: Any) -> bool:

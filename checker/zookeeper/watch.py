@@ -15,27 +15,20 @@ show that: it names an index that the server may not have applied yet.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 
 from msgspec import UNSET, Struct
 
 from weaklink.checker.calls import greatest_so_far, grouped
 from weaklink.checker.violation import Rule, Violation, edge
-from weaklink.checker.zookeeper.log import INDEX
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who, zxid_of
-from weaklink.checker.zookeeper.tree import CHANGED, CHILD, CREATED, DELETED, Replay
+from weaklink.checker.zookeeper.request import READ, SYNC, Request, is_list, what, who, zxid_of
+from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_CHILDREN, OF_DATA, Replay
 from weaklink.harness.history import History
 from weaklink.harness.op import WATCH
 from weaklink.harness.wording import zxid
 
-DATA, CHILDREN = "data", "children"  # what a watch is on
-KIND_OF = {"exists": DATA, "getData": DATA, "getChildren": CHILDREN}
-FIRES = {
-    DATA: frozenset({CREATED, CHANGED, DELETED}),
-    CHILDREN: frozenset({CHILD, DELETED}),
-}
 NEVER_LEFT = frozenset({"no-node", "refused"})  # a read that was so refused left no watch
 
 LATE = Rule("event after reply", "a client saw a change before its watch told it", "W1")
@@ -46,6 +39,8 @@ LOST = Rule("lost watch", "a watch never fired, though its znode changed", "W4")
 UNASKED = Rule("event that nobody asked for", "a client got an event without a watch", "W5")
 UNTRUE = Rule("event without a change", "a watch fired, though nothing had changed", "W5")
 AFTER_END = Rule("event after its session's end", "a watch fired after its session had ended", "W6")
+
+Slot = tuple[str, tuple[str, ...]]  # what a watch is on: a path, and OF_DATA or OF_CHILDREN
 
 
 class Event(Struct, frozen=True, gc=False):
@@ -60,264 +55,140 @@ class Event(Struct, frozen=True, gc=False):
     @property
     def slots(self) -> list[Slot]:
         """The kinds of watch that it may be of."""
-        return [(self.path, kind) for kind in (DATA, CHILDREN) if self.type in FIRES[kind]]
+        return [(self.path, fires) for fires in (OF_DATA, OF_CHILDREN) if self.type in fires]
 
-
-Slot = tuple[str, str]  # path, DATA or CHILDREN
+    @property
+    def news(self) -> str:
+        """What it says: "/a was deleted at zxid 1:5"."""
+        return _news(self.path, self.type, self.position)
 
 
 class Watches:
-    """All of a history's watches and events, by session."""
+    """What a history's sessions were told besides replies. `births` are the zxids at which sessions
+    were made. `count` is the number of events, and `expected` that of the watches that had to fire,
+    once `rules` has run."""
 
-    def __init__(self, history: History, requests: Sequence[Request]) -> None:
-        self.events: dict[str, list[Event]] = {}
-        self.moves: dict[str, list[int]] = {}
-        self.births: dict[str, int] = {}  # zxids at which sessions were made
-        self.left: dict[str, dict[Slot, list[Request]]] = {}  # the reads that left a watch
-        self.maybe: set[tuple[str | None, str]] = set()  # session, path: left perhaps
-        self.expected = 0
-        self.changes: dict[Slot, tuple[list[int], list[str]]] = {}  # zxids and types, of each slot
+    def __init__(self, history: History, known: Witness, replay: Replay) -> None:
+        self.known, self.replay = known, replay
+        self.events: dict[str, list[Event]] = defaultdict(list)
+        self.moves: dict[str, list[int]] = defaultdict(list)  # lines
+        self.births: dict[str, int] = {}
         for line, op in enumerate(history.ops):
-            if op.process == WATCH:
-                self._line(line, op)
-        for r in requests:
-            if r.watches:
-                self._register(r)
+            if op.process != WATCH or op.session is UNSET:
+                continue
+            session, is_placed = str(op.session), type(op.position) is int
+            if op.f == "session" and op.value == "moved":
+                self.moves[session].append(line)
+            elif op.f == "session" and op.value == "opened" and is_placed:
+                self.births.setdefault(session, op.position)
+            elif op.f == "watch" and is_list(op.value, 2) and is_placed:
+                type_, path = map(str, op.value)
+                self.events[session].append(Event(line, type_, path, op.position, op.node or None))
+        self.count, self.expected = sum(map(len, self.events.values())), 0
+        self.left: dict[str, list[Request]] = defaultdict(list)  # the reads that left a watch
+        self.perhaps: set[tuple[str | None, str | None]] = set()  # session and path
+        for r in (r for r in known.requests if r.watches):
+            if r.is_ok and r.position is not None and r.session is not None:
+                self.left[r.session].append(r)
+            elif not (r.is_failed and r.code in NEVER_LEFT):
+                self.perhaps.add((r.session, r.path))
 
-    def _line(self, line: int, op: Any) -> None:
-        session = None if op.session is UNSET else str(op.session)
-        if session is None:
-            return
-        if op.f == "session" and op.value == "moved":
-            self.moves.setdefault(session, []).append(line)
-        if op.f == "session" and op.value == "opened" and type(op.position) is int:
-            self.births.setdefault(session, op.position)
-        good = op.f == "watch" and isinstance(op.value, (list, tuple)) and len(op.value) == 2
-        if good and type(op.position) is int:
-            type_, path = op.value
-            node = None if op.node is UNSET else op.node
-            event = Event(line, str(type_), str(path), op.position, node)
-            self.events.setdefault(session, []).append(event)
-
-    def _register(self, r: Request) -> None:
-        path = r.path
-        if path is None or (r.is_failed and r.code in NEVER_LEFT):
-            return
-        if r.is_ok and r.position is not None and r.session is not None:
-            watches = self.left.setdefault(r.session, {})
-            slot = (path, KIND_OF.get(r.f, DATA))
-            watches.setdefault(slot, []).append(r)
-        else:
-            self.maybe.add((r.session, path))
-
-    @property
-    def paths(self) -> set[str]:
-        """The paths whose changes bear on a watch."""
-        watched = {path for of_session in self.left.values() for path, _ in of_session}
-        watched |= {event.path for of_session in self.events.values() for event in of_session}
-        return watched | {path for _, path in self.maybe}
-
-    @property
-    def count(self) -> int:
-        """How many events there were."""
-        return sum(map(len, self.events.values()))
-
-
-def watch_rules(
-    watches: Watches, known: Witness, replay: Replay, closed: Mapping[str, int]
-) -> Iterator[Violation]:
-    """What breaks W1 to W6. `replay` has recorded the changes of all paths that are watched."""
-    heard = grouped((r for r in known.requests if r.position is not None), lambda r: r.session)
-    for session in sorted({*watches.events, *watches.left}):
-        judge = _Session(watches, session, heard.get(session, []), replay, known)
-        yield from judge.unasked()
-        yield from judge.order()
-        yield from judge.late(closed.get(session))
-        yield from judge.early()
-        yield from judge.expected()
+    def rules(self, closed: Mapping[str, int]) -> Iterator[Violation]:
+        """What breaks W1 to W6, once the log is replayed. `closed`: when each session ended."""
+        shown = (r for r in self.known.told if r.kind != SYNC and r.f != "close")
+        replies = grouped(shown, lambda r: r.session)
+        for name in sorted({*self.events, *self.left}):
+            session = _Session(self, name, replies.get(name, []))
+            yield from session.wrong_events(closed.get(name))
+            yield from session.missing_events()
 
 
 class _Session:
     """One session's watches and events."""
 
-    def __init__(
-        self, watches: Watches, session: str, heard: list[Request], replay: Replay, known: Witness
-    ) -> None:
-        self._all, self._session = watches, session
-        self._events = watches.events.get(session, [])
-        self._left = watches.left.get(session, {})
-        for reads in self._left.values():
-            reads.sort(key=zxid_of)
-        self._replay, self._log, self._by_zxid = replay, known.log, known.by_zxid
-        self._all_known = not known.foreign  # recipes set watches that the history does not show
-        self._changes = watches.changes
-        replies = [r for r in heard if r.kind != SYNC and r.f != "close"]
-        replies.sort(key=lambda r: r.done)
-        self._replies = replies
-        self._lines = [r.done for r in replies]
-        self._tops = greatest_so_far(replies, zxid_of)
-        self._nodes = [r.node for r in replies]
+    def __init__(self, watches: Watches, name: str, replies: list[Request]) -> None:
+        self._all, self._name, self._events = watches, name, watches.events[name]
+        self._log, self._replay = watches.known.log, watches.replay
+        self._left = grouped(sorted(watches.left[name], key=zxid_of), _slot_of)
+        self._replies = sorted(replies, key=lambda r: r.done)
+        self._lines = [r.done for r in self._replies]
+        self._tops = greatest_so_far(self._replies, zxid_of)
+        self._fired: dict[Slot, int] = {}  # the zxid of the last event
 
-    # --- what happened to a path
-
-    def _firing_changes(self, slot: Slot) -> tuple[list[int], list[str]]:
-        """The changes that fire a watch: zxids and types."""
-        changes = self._changes.get(slot)
-        if changes is None:
-            path, kind = slot
-            firing = [c for c in self._replay.changes.get(path, ()) if c[1] in FIRES[kind]]
-            changes = self._changes[slot] = ([z for z, _ in firing], [t for _, t in firing])
-        return changes
-
-    def _first_after(self, slot: Slot, position: int) -> int | None:
-        zxids, _ = self._firing_changes(slot)
-        i = bisect_right(zxids, position)
-        return zxids[i] if i < len(zxids) else None
-
-    def _types_at(self, slot: Slot, position: int) -> list[str]:
-        zxids, types = self._firing_changes(slot)
-        return types[bisect_left(zxids, position) : bisect_right(zxids, position)]
-
-    def _known(self, position: int) -> bool:
-        """Whether all that was done up to a zxid is known: after a gap in the log the replay may
-        not know what an entry changed."""
-        first, last = self._log.spans[0] if self._log.spans else (0, 0)
-        return first <= 1 and position & INDEX <= last
-
-    def _moved(self, low: int, high: int, node: str | None) -> bool:
-        """Whether the session changed its server, or came back to it, between two lines."""
-        moves = self._all.moves.get(self._session, ())
-        if any(low < line < high for line in moves):
-            return True
-        i, j = bisect_left(self._lines, low), bisect_right(self._lines, high)
-        return len({n for n in (node, *self._nodes[i:j]) if n is not None}) > 1
-
-    # --- W2, W5: events that should not be
-
-    def unasked(self) -> Iterator[Violation]:
-        """Events that no watch can have fired."""
-        fired: dict[Slot, int] = {}
-        for event in self._events:
-            slots = event.slots
-            if untrue := self._untrue(event, slots):
-                yield untrue
-                continue
-            if armed := next((slot for slot in slots if self._armed(slot, event, fired)), None):
-                # A deletion may be told once for both kinds of watch, or once for each.
-                fired[armed] = max(event.position, fired.get(armed, -1))
-                continue
-            perhaps_left = {(self._session, event.path), (None, event.path)} & self._all.maybe
-            if perhaps_left or not self._all_known:
-                continue
-            yield self._without_watch(event)
-
-    def _armed(self, slot: Slot, event: Event, fired: Mapping[Slot, int]) -> bool:
-        since = fired.get(slot, -1)
-        watches = self._left.get(slot, ())
-        return any(since <= zxid_of(w) < event.position for w in watches)
-
-    def _without_watch(self, event: Event) -> Violation:
-        before = self._set_before(event)
-        sentence = self._sentence(event)
-        if before:
-            setter = who(before[-1])
-            text = f"{sentence}, a second time for the one watch that {setter} had set"
-            return self._told(TWICE, text, event, before[-1])
-        text = f"{sentence}, though it had set no watch on that"
-        return self._told(UNASKED, text, event)
-
-    def _untrue(self, event: Event, slots: Sequence[Slot]) -> Violation | None:
-        """Whether an event tells of what did not happen at its zxid."""
-        if not self._known(event.position):
-            return None
-        types = [t for slot in slots for t in self._types_at(slot, event.position)]
-        if event.type in types or self._is_summary(event):
-            return None
-        both = ((event.path, DATA), (event.path, CHILDREN))
-        other = [t for slot in both for t in self._types_at(slot, event.position)]
-        if other:
-            text = f"{self._sentence(event)}, when it was {_verb(other[0])}"
-            return self._told(WRONG, text, event)
-        text = f"{self._sentence(event)}, when nothing had changed there"
-        return self._told(UNTRUE, text, event)
-
-    def _is_summary(self, event: Event) -> bool:
-        """Whether an event tells what is so at its zxid, as a server does to which a session has
-        moved: it fires the watches that were missed from the tree as it is by then."""
-        if not self._moved(-1, event.line, event.node):
-            return False
-        zxids, types = self._firing_changes((event.path, DATA))
-        i = bisect_right(zxids, event.position)
-        there = i > 0 and types[i - 1] != DELETED
-        return event.type == CHILD or there == (event.type != DELETED)
-
-    # --- W3, W6
-
-    def order(self) -> Iterator[Violation]:
-        """Events in the order of their changes."""
-        top: Event | None = None
-        for event in self._events:
-            if top is not None and event.position < top.position:
-                text = (
-                    f"{self._sentence(event)} only after it had been told that {top.path} was "
-                    f"{_verb(top.type)} at zxid {zxid(top.position)}"
-                )
-                yield self._told(DISORDER, text, event)
-            if top is None or event.position > top.position:
-                top = event
-
-    def late(self, ended: int | None) -> Iterator[Violation]:
-        """Events after the session's end."""
-        for event in self._events:
+    def wrong_events(self, ended: int | None) -> Iterator[Violation]:
+        """Events that are untrue, unasked, out of order, or too late."""
+        tops = greatest_so_far(self._events, lambda event: event.position)
+        for event, top in zip(self._events, tops, strict=True):
+            if wrong := self._untrue(event) or self._unasked(event):
+                yield wrong
+            if event.position < top.position:
+                yield self._told(DISORDER, event, f" only after it had been told that {top.news}")
             if ended is not None and event.position > ended:
-                text = (
-                    f"{self._sentence(event)}, though the session had ended at zxid {zxid(ended)}"
-                )
-                yield self._told(AFTER_END, text, event)
+                how = f", though the session had ended at zxid {zxid(ended)}"
+                yield self._told(AFTER_END, event, how)
+            if reply := self._first_reply(event.position, event):
+                yield self._late(event, reply)
 
-    # --- W1, W4: events that came late, or never
-
-    def expected(self) -> Iterator[Violation]:
+    def missing_events(self) -> Iterator[Violation]:
         """Watches that did not fire the event that they had to."""
-        done: set[tuple[Slot, int]] = set()
         for slot, watches in sorted(self._left.items()):
+            changes, last = self._replay.changes_of(*slot), None
             for watch in watches:
-                z = self._first_after(slot, zxid_of(watch))
-                if z is None or (slot, z) in done or not self._known(z):
+                change = changes.first_after(zxid_of(watch))
+                if change is None or change == last or not self._log.reaches(change[0]):
                     continue
-                done.add((slot, z))
+                z, type_ = last = change
                 self._all.expected += 1
-                if missing := self._missing(slot, watch, z):
-                    yield missing
+                event = self._served(slot, watch, z)
+                reply = None if event and event.position == z else self._first_reply(z, event)
+                if reply and not self._came_and_went(slot, watch, reply):
+                    text = (
+                        f"{who(watch)} had set a watch, and {_news(slot[0], type_, z)}, but its "
+                        f"session never heard of it, though {who(reply)} was answered from zxid "
+                        f"{zxid(reply.position)}"
+                    )
+                    yield self._story(LOST, text, watch, z, reply, reply.done)
 
-    def _missing(self, slot: Slot, watch: Request, z: int) -> Violation | None:
-        event = self._served(slot, watch, z)
-        if event is not None and event.position <= z:
+    def _untrue(self, event: Event) -> Violation | None:
+        """Whether an event tells of what did not happen at its zxid."""
+        z, path = event.position, event.path
+        data, children = (self._replay.changes_of(path, of) for of in (OF_DATA, OF_CHILDREN))
+        happened = data.between(z - 1, z) + children.between(z - 1, z)
+        if event.type in happened or not self._log.reaches(z):
             return None
-        end = len(self._replies) if event is None else bisect_left(self._lines, event.line)
-        reply = self._first_reply(z, end)
-        if reply is None or self._came_and_went(slot, watch, reply):
+        # A server to which a session has moved fires the missed watches from the tree as it is.
+        is_so = event.type == CHILD or data.is_there(z) == (event.type != DELETED)
+        if is_so and self._moved(-1, event.line, event.node):
             return None
-        return self._lost(slot, watch, z, reply)
+        if happened:
+            return self._told(WRONG, event, f", when it was {_verb(happened[0])}")
+        return self._told(UNTRUE, event, ", when nothing had changed there")
 
-    def early(self) -> Iterator[Violation]:
-        """Events that came after news they had to precede."""
-        for event in self._events:
-            i = bisect_left(self._lines, event.line)
-            reply = self._first_reply(event.position, i)
-            if reply is None:
-                continue
-            watch = max(self._set_before(event), key=zxid_of, default=None)
-            text = (
-                f"{who(reply)} was answered from zxid {zxid(reply.position)} before its "
-                f"session was told that {event.path} was {_verb(event.type)} at zxid "
-                f"{zxid(event.position)}"
-            )
-            if watch is None:
-                yield self._told(LATE, text, event, reply)
-                continue
+    def _unasked(self, event: Event) -> Violation | None:
+        """Whether no watch can have fired an event. A deletion may be told once for both kinds of
+        watch, or once for each."""
+        for slot in event.slots:
+            since = self._fired.get(slot, -1)
+            if any(since <= zxid_of(watch) < event.position for watch in self._left.get(slot, ())):
+                self._fired[slot] = event.position
+                return None
+        perhaps = {(self._name, event.path), (None, event.path)} & self._all.perhaps
+        if perhaps or self._all.known.foreign:  # recipes set watches that the history does not show
+            return None
+        if before := self._set_before(event):
+            how = f", a second time for the one watch that {who(before[-1])} had set"
+            return self._told(TWICE, event, how, before[-1])
+        return self._told(UNASKED, event, ", though it had set no watch on that")
+
+    def _late(self, event: Event, reply: Request) -> Violation:
+        text = (
+            f"{who(reply)} was answered from zxid {zxid(reply.position)} before its session was "
+            f"told that {event.news}"
+        )
+        if watch := max(self._set_before(event), key=zxid_of, default=None):
             text += f", for which {what(watch)} had set a watch"
-            yield self._story(LATE, text, watch, event.position, reply, event.line)
+            return self._story(LATE, text, watch, event.position, reply, event.line)
+        return self._by_event(LATE, text, event, reply)
 
     def _set_before(self, event: Event) -> list[Request]:
         """The watches that an event may have been of."""
@@ -325,64 +196,53 @@ class _Session:
         return [watch for watch in watches if zxid_of(watch) < event.position]
 
     def _served(self, slot: Slot, watch: Request, z: int) -> Event | None:
-        """The event that the watch fired: of the first change, or, where the session has moved or
-        no log says which change was the first, of another after it."""
-        path, kind = slot
+        """The event that the watch fired: of the first change, or, where the session has moved, of
+        another after it."""
+        path, fires = slot
         for event in self._events:
-            if event.path != path or event.type not in FIRES[kind]:
-                continue
-            if event.position == z:
-                return event
-            if event.position > z and self._moved(watch.done, event.line, event.node):
-                return event
+            if event.path == path and event.type in fires and event.position >= z:
+                if event.position == z or self._moved(watch.done, event.line, event.node):
+                    return event
         return None
 
-    def _first_reply(self, z: int, end: int) -> Request | None:
-        """The first reply of the session, of the first `end`, from a state at or after z."""
+    def _first_reply(self, z: int, before: Event | None) -> Request | None:
+        """The session's first reply from a state at or after z, unless the event came first."""
+        end = bisect_left(self._lines, before.line) if before else len(self._lines)
         place = bisect_left(self._tops, z, 0, end, key=zxid_of)
         return self._replies[place] if place < end else None
 
     def _came_and_went(self, slot: Slot, watch: Request, reply: Request) -> bool:
         """Whether the watch was for a znode that was not there, and was not there again by the time
         at which the session's next server looked: then there was nothing to tell."""
-        if not self._moved(watch.done, reply.done, watch.node):
-            return False
-        if watch.f != "exists" or watch.result is not None:
+        was_there = watch.f != "exists" or watch.result is not None
+        if was_there or not self._moved(watch.done, reply.done, watch.node):
             return False
         i = bisect_left(self._lines, reply.done)
         reads = (r.position for r in self._replies[i:] if r.kind == READ)
         looked = next(reads, None)  # not before: a write may be answered from what it once gave
-        if looked is None or not self._known(looked):
+        if looked is None or not self._log.reaches(looked):
             return True  # it may have gone by then
-        zxids, types = self._firing_changes(slot)
-        end = bisect_right(zxids, looked)
-        return DELETED in types[bisect_right(zxids, zxid_of(watch)) : end]
+        return DELETED in self._replay.changes_of(*slot).between(zxid_of(watch), looked)
 
-    def _lost(self, slot: Slot, watch: Request, z: int, reply: Request) -> Violation:
-        types = self._types_at(slot, z)
-        text = (
-            f"{who(watch)} had set a watch, and {slot[0]} was {_verb(types[0])} at "
-            f"zxid {zxid(z)}, but its session never heard of it, though {who(reply)} was answered "
-            f"from zxid {zxid(reply.position)}"
-        )
-        return self._story(LOST, text, watch, z, reply, reply.done)
+    def _moved(self, low: int, high: int, node: str | None) -> bool:
+        """Whether the session changed its server, or came back to it, between two lines."""
+        if any(low < line < high for line in self._all.moves[self._name]):
+            return True
+        replies = self._replies[bisect_left(self._lines, low) : bisect_right(self._lines, high)]
+        return len({node, *(r.node for r in replies)} - {None}) > 1
 
-    # --- words
-
-    def _sentence(self, event: Event) -> str:
-        through = f" through {event.node}" if event.node else ""
-        return (
-            f"session {self._session} was told{through} that {event.path} was "
-            f"{_verb(event.type)} at zxid {zxid(event.position)}"
-        )
-
-    def _told(self, rule: Rule, text: str, event: Event, at: Request | None = None) -> Violation:
-        """A violation by an event. Unless a request is given, the session's last reply before the
-        event is marked, or else its first one."""
+    def _told(self, rule: Rule, event: Event, how: str, at: Request | None = None) -> Violation:
+        """An event, and `how` it is wrong. Unless a request is given, the session's last reply
+        before the event is marked, or else its first one."""
         if at is None and self._replies:
             at = self._replies[max(bisect_left(self._lines, event.line) - 1, 0)]
-        z = event.position
-        core = [self._by_zxid[z]] if z in self._by_zxid else []
+        through = f" through {event.node}" if event.node else ""
+        text = f"session {self._name} was told{through} that {event.news}{how}"
+        return self._by_event(rule, text, event, at)
+
+    def _by_event(self, rule: Rule, text: str, event: Event, at: Request | None) -> Violation:
+        z, by_zxid = event.position, self._all.known.by_zxid
+        core = [by_zxid[z]] if z in by_zxid else []
         edges = [edge(r, at, "event", f"{event.type} at zxid {zxid(z)}") for r in core if at]
         return Violation(rule, text, at, core, edges, event.line, self._log.notes(z))
 
@@ -390,16 +250,22 @@ class _Session:
         self, rule: Rule, text: str, watch: Request, z: int, reply: Request, line: int
     ) -> Violation:
         """A watch, the change at zxid z that had to fire it, and a reply that saw the change."""
-        core = [watch]
-        if change := self._by_zxid.get(z):
+        core, edges = [watch], [edge(watch, reply, "session", "set a watch before this")]
+        if change := self._all.known.by_zxid.get(z):
             core.append(change)
             edges = [
                 edge(watch, change, "rw", "set a watch before this"),
                 edge(change, reply, "wr", f"{zxid(z)} is part of what it saw"),
             ]
-        else:
-            edges = [edge(watch, reply, "session", "set a watch before this")]
         return Violation(rule, text, reply, core, edges, line, self._log.notes(z))
+
+
+def _slot_of(watch: Request) -> Slot:
+    return watch.path or "", OF_CHILDREN if watch.f == "getChildren" else OF_DATA
+
+
+def _news(path: str, type_: str, position: int) -> str:
+    return f"{path} was {_verb(type_)} at zxid {zxid(position)}"
 
 
 def _verb(type_: str) -> str:

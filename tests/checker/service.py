@@ -20,17 +20,6 @@ TREE = ("no-node", "node-exists", "bad-version", "not-empty", "no-children-for-e
 DATA = {"created", "deleted", "changed"}
 
 
-class Everything(dict[str, Any]):
-    """The changes of every path."""
-
-    def __contains__(self, path: object) -> bool:
-        return True
-
-    def __missing__(self, path: str) -> list[Any]:
-        self[path] = []
-        return self[path]
-
-
 class Leaky(Replay):
     """Leaves ephemerals behind."""
 
@@ -69,7 +58,6 @@ class Server:
     def __init__(self, name: str, bug: str | None) -> None:
         self.name = name
         self.tree = TREES.get(bug or "", Replay)()
-        self.tree.changes = Everything()
         self.applied = 0
         self.position = 0
 
@@ -448,7 +436,7 @@ class Service:
             self.bug == "partial-multi" and line["type"] == "multi"
         ):
             return
-        server.tree.changes = Everything()
+        server.tree.changes.clear()
         if self.bug == "skips-entry" and line["type"] == "setData" and self.rng.random() < 0.1:
             return
         server.tree.apply(

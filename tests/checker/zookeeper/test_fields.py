@@ -79,6 +79,25 @@ def test_a_process_whose_session_is_not_told_may_have_gone_on_with_another(sessi
     assert judge(History(ops)).verdict == ("invalid" if session is UNSET else "valid")
 
 
+@pytest.mark.parametrize("position", [1, UNSET])
+@pytest.mark.parametrize(
+    ("f", "path", "type_", "answer", "verdict"),
+    [
+        ("exists", "/", "ok", {"ephemeralOwner": 0}, "valid"),
+        ("exists", "/", "ok", {"ephemeralOwner": "0x7"}, "invalid"),
+        ("exists", "/a", "fail", "no-node", "valid"),
+        ("exists", "/", "fail", "no-node", "invalid"),
+        ("getData", "/a", "fail", "bad-version", "invalid"),
+    ],
+)
+def test_an_answer_means_the_same_with_a_zxid_and_without(
+    position: Any, f: str, path: str, type_: str, answer: Any, verdict: str
+) -> None:
+    told = {"value" if type_ == "ok" else "error": answer}
+    ops = [Op(0, 0, 0, "invoke", f, path), Op(1, 5, 0, type_, f, position=position, **told)]
+    assert judge(History(ops)).verdict == verdict
+
+
 LINES = {
     "unknown operation": (Op(0, 0, 0, "invoke", "fly", 1), "fly is no request"),
     "a version too few": (

@@ -21,7 +21,7 @@ from weaklink.checker.models.register import CasRegister
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.checker.zookeeper.levels import GUARANTEES, RUNGS, first_stale, session_guarantees
 from weaklink.checker.zookeeper.place import witness
-from weaklink.checker.zookeeper.request import READ, Request, requests
+from weaklink.checker.zookeeper.request import READ, Request, requests, zxid_of
 from weaklink.checker.zookeeper.search import ordered, sequential
 from weaklink.checker.zookeeper.tree import Replay
 from weaklink.harness.history import History
@@ -71,6 +71,10 @@ def test_each_rung_says_why_not() -> None:
     result = ZooKeeperGuarantee().check(merged(wrote(0, 0, 1), read(2, 0, None)), FREE)
     assert result.data["why_not"]["session guarantees"] == "read your writes does not hold"
     assert set(result.data["models"].values()) == {"invalid"}
+
+
+def test_session_guarantees_are_judged_of_a_register_without_a_key() -> None:
+    assert ladder(ok(0, 1, 0, "write", 1), ok(2, 3, 0, "read", None))[0] == "none"
 
 
 def test_sync_is_no_operation_of_a_register() -> None:
@@ -203,7 +207,7 @@ def _as_entries(history: History) -> History:
                 states[-1].apply(
                     earlier.type, earlier.value, earlier.position, earlier.session, earlier.time
                 )
-    at = {r.at: p & 0xFFFFFFFF for p, r in known.writes}
+    at = {r.at: zxid_of(r) & 0xFFFFFFFF for r in known.writes}
     ops = [
         Op(-1, -1, 10**6 + e.index, INVOKE, "entry", e.index)
         for e in log.entries
