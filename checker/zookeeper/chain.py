@@ -1,6 +1,6 @@
 """Each session's requests in their order (a chain), and what each does to a state of the search.
 
-A state is a frozen set of places with what they hold: registers with their values, or paths with
+A state is a sorted tuple of places with what they hold: registers with their values, or paths with
 their znodes. Values in it are names (checker.calls.name_of), so that 1 is not True.
 """
 
@@ -23,7 +23,7 @@ REGISTER = frozenset({"read", "write", "cas", "sync"})
 OBSERVERS = READS | {"sync"}
 
 Held = tuple[Hashable, Any]  # a place (a register, or a znode's path) and a value there
-State = frozenset[tuple[Any, Any]]
+State = tuple[tuple[Any, Any], ...]
 
 
 class Link(Struct, frozen=True, gc=False):
@@ -63,7 +63,8 @@ class Chains:
 
     def __init__(self, requests: Sequence[Request], *, real_time: bool) -> None:
         self.is_plain = all(r.f in REGISTER for r in requests)
-        self.initial: State = frozenset(() if self.is_plain else EMPTY)
+        self.initial: State = () if self.is_plain else EMPTY
+        # A register's place is a tuple, since the place None stands for any.
         made = (_link(r, (name_of(r.key),) if self.is_plain else r.path) for r in requests)
         groups = grouped(filter(None, made), _chain_of).values()
         lists = [sorted(links, key=lambda link: link.request.seq or 0) for links in groups]
@@ -100,19 +101,19 @@ class Chains:
             return state
         if self.is_plain:
             values = dict([*state, *link.written])
-            return frozenset(held for held in values.items() if held[1] is not None)
+            return tuple(sorted((held for held in values.items() if held[1] is not None), key=repr))
         tree = Tree(state)
         if link.update is None:
             differences = reply.of_read(r, r.path or "", tree)
         else:
             done = tree.apply(*link.update, 0, session(r), None)
-            differences = reply.of_update(r, *link.update, done)
             if done.code and not link.must:
                 return None
+            differences = reply.of_update(r, *link.update, done)
         # An answer of another form says nothing, and data was compared by its name.
         if link.must and any(one.kind not in (reply.FORM, reply.DATA) for one in differences):
             return None
-        return state if link.observes else frozenset(tree.znodes.items())
+        return state if link.observes else tuple(sorted(tree.znodes.items()))
 
 
 def session(r: Request) -> Hashable:

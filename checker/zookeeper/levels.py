@@ -10,12 +10,9 @@ judged where values are unique.
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Callable, Hashable, Iterable, Sequence
-from functools import cache
+from collections.abc import Callable, Hashable, Iterable
 from graphlib import CycleError, TopologicalSorter
 from itertools import combinations, pairwise
-from operator import itemgetter
 from typing import Any
 
 from msgspec import UNSET
@@ -30,7 +27,7 @@ from weaklink.checker.zookeeper.place import Witness
 from weaklink.checker.zookeeper.request import READ, Request, requests, who, zxid_of
 from weaklink.checker.zookeeper.search import MOST_REMEMBERED, sequential
 from weaklink.checker.zookeeper.state import UPDATES
-from weaklink.checker.zookeeper.tree import CHILD, DELETED, Replay
+from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_DATA, Replay
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
 from weaklink.harness.history import History
 from weaklink.harness.wording import zxid
@@ -162,9 +159,6 @@ def _sequential(own: Result, history: History, witness: Witness | None, budget: 
     return sequential(history, budget, MOST_REMEMBERED if witness is None else MOST_SEARCHED)
 
 
-Changes = Sequence[tuple[int, str]]  # the zxid and the kind of each
-
-
 def first_stale(witness: Witness) -> str | None:
     """Why the history is not linearizable, by the first request that shows it; None if it is. Asks
     for a log that is whole, and a history that keeps ZooKeeper's guarantee.
@@ -179,12 +173,6 @@ def first_stale(witness: Witness) -> str | None:
     for entry in witness.log.entries:
         if entry.error is None and entry.type in UPDATES:
             replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
-
-    @cache
-    def changes(path: str, of_data: bool) -> Changes:
-        """Where a multi made several, only the last one counts."""
-        return [*dict(c for c in replay.changes[path] if c[1] != CHILD or not of_data).items()]
-
     placed = [*witness.writes, *(r for r in witness.told if r.kind == READ)]
     events = [(time, i, r.at, r) for r in placed for i, time in enumerate((r.call, r.ret))]
     reached = 0  # the highest place of all that has returned
@@ -198,7 +186,7 @@ def first_stale(witness: Witness) -> str | None:
                 return f"{words}, and it is at zxid {zxid(place)}"
             continue
         if r.kind == READ:
-            place = _earliest(r, floors[at], changes(r.path or "/", r.f in REGISTER))
+            place = _earliest(r, floors[at], replay)
         if place is None:
             words = f"{who(r)} was told what was right at zxid {zxid(r.position)}"
             return f"{words}, but {zxid(floors[at])} had been told of before"
@@ -206,17 +194,19 @@ def first_stale(witness: Witness) -> str | None:
     return None
 
 
-def _earliest(r: Request, floor: int, changes: Changes) -> int | None:
+def _earliest(r: Request, floor: int, replay: Replay) -> int | None:
     """The first zxid from `floor` on at which the answer to a read is right."""
-    position = zxid_of(r)
     if r.f in REGISTER and r.seen is UNSET:
-        return min(position, floor)  # it tells nothing
-    seen, due = (bisect_right(changes, z, key=itemgetter(0)) for z in (position, floor))
-    if changes[seen - 1][1] == DELETED if seen else r.path != "/":  # the znode was not there
-        if not due or changes[due - 1][1] == DELETED:
-            return floor
-        return next((z for z, kind in changes[due:] if kind == DELETED), None)
-    return None if due > seen else max(floor, changes[seen - 1][0] if seen else 0)
+        return min(zxid_of(r), floor)  # it tells nothing
+    changes = replay.changes_of(r.path or "/", OF_DATA if r.f in REGISTER else (*OF_DATA, CHILD))
+    since, kind = changes.last(zxid_of(r))
+    if kind != DELETED or r.path == "/":
+        return max(floor, since) if changes.last(floor)[0] <= since else None
+    while changes.last(floor)[1] != DELETED:  # it saw no znode, so it waits until there is none
+        if (change := changes.first_after(floor)) is None:
+            return None
+        floor = change[0]
+    return floor
 
 
 GUARANTEES = {  # whether the earlier, and the later, of a session's two looks is a write

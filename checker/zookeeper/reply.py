@@ -20,7 +20,7 @@ from weaklink.harness.wording import zxid
 FORM, DATA, CHILDREN, NUMBER = "form", "data", "children", "number"
 
 ZXIDS = ("czxid", "mzxid", "pzxid")
-OF_CHILDREN = ("pzxid", "cversion", "numChildren")
+BY_CHILDREN = ("pzxid", "cversion", "numChildren")
 
 
 class Difference(Struct, frozen=True):
@@ -142,7 +142,7 @@ def _of_stat(path: str, told: Any, right: Mapping[str, Any]) -> Iterator[Differe
         for name, value in told.items():
             if name in right and not _may_be(name, value, right[name]):
                 text = f"had {name} {_field(name, value)} of {path}, when it was "
-                kind = CHILDREN if name in OF_CHILDREN else ""
+                kind = CHILDREN if name in BY_CHILDREN else ""
                 yield Difference(text + _field(name, right[name]), [path], _zxids(told), kind)
 
 

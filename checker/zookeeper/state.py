@@ -120,7 +120,7 @@ class Comparison:
             self._refused |= dict.fromkeys(paths, step.position)
         if r is None or r.is_unsure:
             return
-        yield from self._first(r, reply.of_update(r, step.type, step.value, done))
+        yield from self._judge(r, reply.of_update(r, step.type, step.value, done))
         if r.f == step.type == "create" and r.is_ok and done.code is None:
             made, right = created_path(r.result), done.result[0]
             if made and made != right and is_path(made):  # go on with what is there
@@ -138,7 +138,7 @@ class Comparison:
             return
         self._unsure.reach(self._log.place(position))
         if path is not None and not self._unsure.hides(path):
-            yield from self._first(r, reply.of_read(r, path, self._replay))
+            yield from self._judge(r, reply.of_read(r, path, self._replay))
 
     def _request(self, step: Entry) -> Request | None:
         """The request that an update is of, if the history has it."""
@@ -156,8 +156,8 @@ class Comparison:
 
     # --- what explains a difference
 
-    def _first(self, r: Request, differences: Iterable[Difference]) -> list[Violation]:
-        """The first of a reply's differences that is sure, if it has one."""
+    def _judge(self, r: Request, differences: Iterable[Difference]) -> list[Violation]:
+        """Count a reply as compared, and explain the first of its differences that is sure."""
         self.compared += 1
         for one in differences:
             if one.kind != reply.CHILDREN or one.paths[0] not in self._unsure.parents:
@@ -315,7 +315,8 @@ class Unsure:
             else:
                 self.znodes.add(path)
                 continue
-            if not (self._within and path in self._lasting):  # then all is known of it
+            # All is known of it now, unless an unknown write may yet change that.
+            if not (self._within and path in self._lasting):
                 self.znodes.discard(path)
                 self.parents.discard(path)
             self.parents.add(split(path)[0])

@@ -225,10 +225,10 @@ class Changes:
         i = bisect_right(self._zxids, zxid)
         return (self._zxids[i], self._kinds[i]) if i < len(self._zxids) else None
 
-    def is_there(self, zxid: int) -> bool:
-        """Whether the last change up to a zxid left a znode."""
+    def last(self, zxid: int) -> tuple[int, str]:
+        """Zxid and kind of the last change up to a zxid. At 0, all znodes count as deleted."""
         i = bisect_right(self._zxids, zxid)
-        return i > 0 and self._kinds[i - 1] != DELETED
+        return (self._zxids[i - 1], self._kinds[i - 1]) if i else (0, DELETED)
 
 
 class Replay(Tree):

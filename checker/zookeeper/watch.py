@@ -157,7 +157,7 @@ class _Session:
         if event.type in happened or not self._log.reaches(z):
             return None
         # A server to which a session has moved fires the missed watches from the tree as it is.
-        is_so = event.type == CHILD or data.is_there(z) == (event.type != DELETED)
+        is_so = event.type == CHILD or (data.last(z)[1] == DELETED) == (event.type == DELETED)
         if is_so and self._moved(-1, event.line, event.node):
             return None
         if happened:
