@@ -22,10 +22,9 @@ from weaklink.checker.explain.words.any_model import NO_ORDER
 from weaklink.checker.explain.words.phrases import say_at
 from weaklink.checker.explain.words.undecided import say_undecided, undecided
 from weaklink.checker.model import DIFFERED, Model, as_model, is_bundled, tag
-from weaklink.checker.violation import of_keys, with_others
+from weaklink.checker.violation import of_wrong_keys
 from weaklink.harness import wording
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
-from weaklink.harness.fault_interval import background
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 from weaklink.harness.op import INVOKE
@@ -129,13 +128,9 @@ class Linearizable:
             return Result(UNKNOWN, say_undecided(stopped or "", history, len(keys), left), data)
         if not self.explain:
             return Result(INVALID, say_at(history, verdicts[bad[0]].at).whole + NO_ORDER, data)
-        faults, budget = background(history), explaining(budget)
-        anomalies = tuple(
-            explain(history, model, keys[p], tasks[p], verdicts[p], faults, budget)
-            for p in bad[:EXPLAINED]
-        )
-        said = anomalies[0].headline + of_keys(anomalies[0].key, len(bad))
-        return with_others(Result(INVALID, "", data, anomalies, said), len(bad) - 1, "key", "keys")
+        budget, first = explaining(budget), bad[:EXPLAINED]
+        told = [explain(history, model, keys[p], tasks[p], verdicts[p], budget) for p in first]
+        return of_wrong_keys(told, len(bad), data)
 
     def _decide(
         self, model: Model, tasks: Sequence[Tasks], budget: Budget

@@ -31,17 +31,16 @@ order is known. Result.data counts how far behind the reads were, where the orde
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Generator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
-from itertools import accumulate
 from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT
-from weaklink.checker.calls import Unfit, greatest_so_far
+from weaklink.checker.calls import Unfit, greatest_so_far, grouped
 from weaklink.checker.decide.decide import Deciding, KeyVerdict, decide, verdict_of
 from weaklink.checker.decide.rounds import Rounds
 from weaklink.checker.encode.encode import encode
@@ -49,20 +48,25 @@ from weaklink.checker.encode.tasks import FOREVER, Task, columns
 from weaklink.checker.exact import append_only
 from weaklink.checker.exact.append_only import Chain
 from weaklink.checker.explain.core import Explanation, real_time
-from weaklink.checker.explain.explain import anomaly_of, explain
+from weaklink.checker.explain.explain import explain, indexed
 from weaklink.checker.explain.words import counters_and_lists, phrases
 from weaklink.checker.model import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model, tag
 from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.search.common import Meter, Progress
-from weaklink.checker.violation import DRAWN, of_keys
+from weaklink.checker.violation import DRAWN, Rule, Violation, anomaly, of_wrong_keys, result_of
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Budget, Result
+from weaklink.harness.contracts.checker import UNKNOWN, Anomaly, Budget, Result
 from weaklink.harness.fault_interval import background
 from weaklink.harness.history import History
+from weaklink.harness.wording import several
 
 Tasks = Sequence[Task]
+Seen = tuple[int, Task]  # the place of a version in its order, and who wrote or saw it
 Explain = Callable[[Budget], Anomaly]  # tells what is wrong with a key; only a few are asked to
+
+REORDERED = Rule("out of order", "writes took effect in another order than they were made")
+WENT_BACK = Rule("went back", "a node went back to an older version")
 
 
 class Bounds(Struct, frozen=True):
@@ -106,15 +110,12 @@ class BoundedStaleness:
         bad = {place: tell for place in sorted(found) if (tell := found[place])}
         decided = len(keys) - len(rounds.reached)
         data = {"keys": len(keys), "decided": decided, "invalid_keys": [keys[i].name for i in bad]}
-        data |= _lags(keys, history)
+        data |= _counted(keys, history)
         if bad:
-            anomalies = tuple(tell(budget) for tell in [*bad.values()][:DRAWN])
-            more = "" if len(bad) == 1 else f" (and {len(bad) - 1} more keys)"
-            said = anomalies[0].headline + of_keys(anomalies[0].key, len(bad))
-            return Result(INVALID, anomalies[0].sentence + more, data, anomalies, said)
-        if rounds.reached:
-            return Result(UNKNOWN, f"{rounds.stopped}: {decided} of {len(keys)} keys decided", data)
-        return Result(VALID, None, data)
+            anomalies = [tell(budget) for tell in [*bad.values()][:DRAWN]]
+            return of_wrong_keys(anomalies, len(bad), data)
+        lacks = f"{rounds.stopped}: {decided} of {len(keys)} keys decided"
+        return result_of(history, [], data, lacks if rounds.reached else None)
 
 
 class _Key:
@@ -128,6 +129,7 @@ class _Key:
         self._tasks, self._stretched = tasks, stretched
         self._model = Kv().of([task.f for task in tasks])
         self.chain = _chain(self._model, tasks, history)
+        self.seen = _seen(self.chain) if self.chain else []
 
     def decide(self, meter: Meter, progress: Progress) -> Generator[None, None, Explain | None]:
         """Judge the key by each bound in turn, up to the first that it breaks."""
@@ -138,8 +140,8 @@ class _Key:
             verdict = yield from self._decide_versions(allowed, meter)
             if not verdict.valid:
                 return partial(self._too_many_versions, verdict, allowed)
-        if self._bounds.monotone and self.chain and (back := first_back(self.chain, self._history)):
-            return partial(self._went_back, *back)
+        if self._bounds.monotone and (back := _first_back(self.seen, self._history)):
+            return partial(self._went_back, back)
         return None
 
     def _decide_versions(self, allowed: int, meter: Meter) -> Deciding:
@@ -156,67 +158,52 @@ class _Key:
     def _too_old(self, verdict: KeyVerdict, budget: Budget) -> Anomaly:
         """What is told of the stretched history, with the bound in it."""
         history, bound = self._history, self._bounds.time
-        anomaly = self._explained(self._model, self._stretched, verdict, budget)
         if bound is None:
-            return anomaly
-        reads = {history.index(at) for at, op in enumerate(history) if op.f == "read"}
+            return self._explained(self._model, self._stretched, verdict, budget)
+        earlier = f", more than {show(bound)} earlier"
+        told = self._explained(self._model, self._stretched, verdict, budget, earlier)
+        reads = {history.index(task.at) for task in self._tasks if task.f == "read"}
         label = f"had returned more than {show(bound)} before"
         edges = tuple(
             replace(e, label=label) if e.kind == "rt" and e.target in reads else e
-            for e in anomaly.edges
+            for e in told.edges
         )
-        sentence = f"{anomaly.sentence}; at most {show(bound)} behind is allowed"
-        said = anomaly.headline
-        if said.startswith("stale read"):
-            said += f", more than {show(bound)} earlier"
-        return replace(anomaly, sentence=sentence, edges=edges, headline=said)
+        sentence = f"{told.sentence}; at most {show(bound)} behind is allowed"
+        return replace(told, sentence=sentence, edges=edges)
 
     def _too_many_versions(self, verdict: KeyVerdict, allowed: int, budget: Budget) -> Anomaly:
-        limit = f"{_versions(allowed)} {'is' if allowed == 1 else 'are'} allowed"
+        limit = f"{several(allowed, 'version')} {'is' if allowed == 1 else 'are'} allowed"
         late = append_only.ordered(self.chain, allowed) if self.chain else None
-        if self.chain is None or late is None:
+        if late is None:
             tasks = telling(self._model, self._tasks)
-            anomaly = self._explained(Recent(self._model, allowed), tasks, verdict, budget)
-            return replace(anomaly, sentence=f"{anomaly.sentence}; {limit}")
+            told = self._explained(Recent(self._model, allowed), tasks, verdict, budget)
+            return replace(told, sentence=f"{told.sentence}; {limit}")
         last = max(late.tasks[:2], key=lambda task: task.ret if task.must else -1)
         story = counters_and_lists.tell(self._history, late, last)
         if late.tasks[1].f != "read":
-            return self._told(
-                last, story, "writes took effect in another order than they were made"
-            )
-        count, _ = behind(self.chain, self._history)[late.tasks[1].at]
-        how = f"{_versions(count)} behind, where {limit}"
+            return self._broken(REORDERED, story, last)
+        count = next(lag.versions for lag in _lags(self.seen) if lag.read == late.tasks[1])
+        how = f"{several(count, 'version')} behind, where {limit}"
         story = replace(story, sentence=f"{story.sentence}: {how}")
-        return self._told(last, story, f"a read was {how}")
+        return self._broken(Rule("too far behind", f"a read was {how}"), story, late.tasks[1])
 
-    def _went_back(self, first: Task, second: Task, budget: Budget) -> Anomaly:
-        after, what = phrases.after(self._history, second, first), "went back to an older version"
-        edges = (real_time(first.at, second.at),)
-        story = Explanation((first, second), edges, f"{after}: the node {what}")
-        return self._told(second, story, f"a node {what}")
+    def _went_back(self, lag: Lag, budget: Budget) -> Anomaly:
+        after = phrases.after(self._history, lag.read, lag.newest)
+        words = f"{after}: the node went back to an older version"
+        story = Explanation((lag.newest, lag.read), (real_time(lag.newest.at, lag.read.at),), words)
+        return self._broken(WENT_BACK, story, lag.read)
 
     def _explained(
-        self, model: Model, tasks: Tasks, verdict: KeyVerdict, budget: Budget
+        self, model: Model, tasks: Tasks, verdict: KeyVerdict, budget: Budget, earlier: str = ""
     ) -> Anomaly:
-        faults = background(self._history)
-        return explain(self._history, model, self.name, tasks, verdict, faults, budget)
+        return explain(self._history, model, self.name, tasks, verdict, budget, earlier)
 
-    def _told(self, last: Task, story: Explanation, headline: str) -> Anomaly:
-        faults = background(self._history)
-        anomaly = anomaly_of(self._history, self.name, self._tasks, last, story, faults)
-        return replace(anomaly, headline=headline)
-
-
-def _lags(keys: Sequence[_Key], history: History) -> dict[str, Any]:
-    chains = [key.chain for key in keys if key.chain]
-    lags = [lag for chain in chains for lag in behind(chain, history).values()]
-    return {
-        "keys_with_known_order": len(chains),
-        "reads": len(lags),
-        "stale_reads": sum(versions > 0 for versions, _ in lags),
-        "versions_behind": max((versions for versions, _ in lags), default=0),
-        "ms_behind": round(max((time for _, time in lags), default=0) / 1e6, 3),
-    }
+    def _broken(self, rule: Rule, story: Explanation, wrong: Task) -> Anomaly:
+        history = self._history
+        at, *core = (phrases.call_at(history, task.at) for task in (wrong, *story.core))
+        edges = indexed(history, story.edges)
+        violation = Violation(rule, story.sentence, at, core, edges, kind=story.kind)
+        return anomaly(history, violation, background(history))
 
 
 def _chain(model: Model, tasks: Tasks, history: History) -> Chain | None:
@@ -227,71 +214,56 @@ def _chain(model: Model, tasks: Tasks, history: History) -> Chain | None:
     return by_position(model, tasks, history)
 
 
-def _versions(count: int) -> str:
-    return f"{count} version{'' if count == 1 else 's'}"
+# How far behind reads were, where the order of a key's versions is known.
 
 
-# How far behind the reads of a key were, where the order of its versions is known.
+class Lag(Struct, frozen=True):
+    """A read that was so many `versions` behind. Of the operations that had returned before it was
+    called, `first` was the first to show a newer version, and `newest` showed the newest."""
+
+    read: Task
+    versions: int
+    first: Task
+    newest: Task
 
 
-def behind(chain: Chain, history: History) -> dict[int, tuple[int, Nanos]]:
-    """By its line, the least that must be allowed for each read to be right: the newer versions
-    that were certainly there when it was called, or the time since the first of them was."""
-    rets, tops = _highest_seen(chain)
-    ends = _ended(chain, history)
+def _seen(chain: Chain) -> list[Seen]:
+    """The operations that were answered, by their returns."""
+    reads = [(place, task) for place, tasks in chain.readers.items() for task in tasks]
+    answered = (one for one in (*reads, *chain.writers.items()) if one[1].must)
+    return sorted(answered, key=lambda one: one[1].ret)
+
+
+def _lags(seen: Sequence[Seen]) -> Iterator[Lag]:
+    """The reads among these that are behind another of them, by their returns."""
+    tops = greatest_so_far(seen, lambda one: one[0])
+    for place, read in (one for one in seen if one[1].f == "read"):
+        over = bisect_left(seen, read.call, key=lambda one: one[1].ret)
+        first = bisect_right(tops, place, key=lambda one: one[0])
+        if first < over:
+            top, newest = tops[over - 1]
+            yield Lag(read, top - place, tops[first][1], newest)
+
+
+def _first_back(seen: Sequence[Seen], history: History) -> Lag | None:
+    """The first read that is behind an earlier read through the same node."""
+    reads = (one for one in seen if one[1].f == "read")
+    by_node = grouped(reads, lambda one: history.ops[history.partner[one[1].at]].node)
+    lags = (lag for node, own in by_node.items() if node is not UNSET for lag in _lags(own))
+    return min(lags, key=lambda lag: lag.read.ret, default=None)
+
+
+def _counted(keys: Sequence[_Key], history: History) -> dict[str, Any]:
+    lags = [lag for key in keys for lag in _lags(key.seen)]
+    ops, partner = history.ops, history.partner
+    times = (ops[lag.read.at].time - ops[partner[lag.first.at]].time for lag in lags)
     return {
-        read.at: (
-            max(0, tops[bisect_left(rets, read.call)] - place),
-            max(0, history.ops[read.at].time - ends[place + 1]),
-        )
-        for place, tasks in chain.readers.items()
-        for read in tasks
-        if read.f == "read"
+        "keys_with_known_order": sum(key.chain is not None for key in keys),
+        "reads": sum(task.f == "read" for key in keys for _, task in key.seen),
+        "stale_reads": len(lags),
+        "versions_behind": max((lag.versions for lag in lags), default=0),
+        "ms_behind": round(max(times, default=0) / 1e6, 3),
     }
-
-
-def _tasks(chain: Chain) -> list[tuple[int, Task]]:
-    reads = [(p, t) for p, tasks in chain.readers.items() for t in tasks]
-    return [*reads, *chain.writers.items()]
-
-
-def _highest_seen(chain: Chain) -> tuple[list[int], list[int]]:
-    """Ranks of returns, and the highest place that had been seen before each of them and after the
-    last."""
-    done = sorted((t.ret, place) for place, t in _tasks(chain) if t.must)
-    return [ret for ret, _ in done], [0, *accumulate((place for _, place in done), max)]
-
-
-def _ended(chain: Chain, history: History) -> list[Nanos]:
-    """For each place the time at which something there or above had first returned."""
-    top = max((place for place, _ in _tasks(chain)), default=0)
-    times: list[Nanos] = [FOREVER] * (top + 2)
-    for place, task in _tasks(chain):
-        if task.must:
-            times[place] = min(times[place], history.ops[history.partner[task.at]].time)
-    return list(accumulate(reversed(times), min))[::-1]
-
-
-# Reads through one node that go back to an older version.
-
-
-def first_back(chain: Chain, history: History) -> tuple[Task, Task] | None:
-    """Two reads answered by one node, the first returned before the second was called, of which
-    the second saw an older version; those whose second returned first. None where there are none.
-    """
-    by_node: dict[Any, list[tuple[int, Task]]] = {}
-    for place, task in _tasks(chain):
-        if task.f == "read" and (node := history.ops[history.partner[task.at]].node) is not UNSET:
-            by_node.setdefault(node, []).append((place, task))
-    pairs = []
-    for reads in by_node.values():
-        reads.sort(key=lambda read: read[1].ret)
-        newest = greatest_so_far(reads, lambda read: read[0])
-        for place, read in reads:
-            over = bisect_left(reads, read.call, key=lambda read: read[1].ret)
-            if over and newest[over - 1][0] > place:
-                pairs.append((newest[over - 1][1], read))
-    return min(pairs, key=lambda pair: pair[1].ret, default=None)
 
 
 # A register's versions in the order that its system says: `position` in every answer.

@@ -2,7 +2,7 @@
 
 It names a `Rule`, with its headline, beside the code that looks for it. Where the rule is broken it
 makes a `Violation`. `result_of` turns violations into the verdict, and `anomaly` draws each.
-Linearizability is the exception: its explanations are made in checker/explain.
+Linearizability is the exception: its anomalies are made in checker/explain.
 """
 
 from __future__ import annotations
@@ -111,6 +111,13 @@ def counted(
     cause = first.words + in_all(len(ordered), "in all")
     headline = first.rule.headline + in_all(times[first.rule.name], "times")
     return result_of(history, [first], data, cause=cause, headline=headline)
+
+
+def of_wrong_keys(anomalies: Sequence[Anomaly], count: int, data: dict[str, Any]) -> Result:
+    """An invalid result with the anomalies of the first of so many keys that are wrong."""
+    headline = anomalies[0].headline + of_keys(anomalies[0].key, count)
+    result = Result(INVALID, None, data, tuple(anomalies), headline)
+    return with_others(result, count - 1, "key", "keys")
 
 
 def with_others(result: Result, count: int, one: str, several: str) -> Result:

@@ -7,8 +7,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.encode.tasks import Task, classes
-from weaklink.checker.model import OBSERVER, Model
+from weaklink.checker.calls import grouped
+from weaklink.checker.encode.tasks import FOREVER, Task, classes, forget
+from weaklink.checker.model import OBSERVER, READS, Model
 from weaklink.checker.search.state_table import Table
 from weaklink.harness.contracts.checker import Edge, Fold
 
@@ -36,11 +37,48 @@ class Core(Struct, frozen=True):
         """The tasks that must take effect."""
         return [task for task in self.tasks if task.must and task.at not in self.optional]
 
+    @property
+    def forgotten(self) -> list[Task]:
+        """The tasks, of which the optional ones may take effect at any time after their calls."""
+        return [forget(task) if task.at in self.optional else task for task in self.tasks]
+
     def precedes(self, task: Task) -> bool:
         """Whether a task certainly comes after its beginning."""
         if self.anchor is None:
             return task.call >= self.moment
         return task.at == self.anchor.at or task.call > self.anchor.ret
+
+
+class Way(Struct, frozen=True):
+    """An order, by its last step: `task` came after the order `before`, and led to `state`. `done`
+    has a bit for each task that the search keeps count of. The empty order has no real task."""
+
+    state: Any
+    done: int = 0
+    task: Task = Task("", None, None, -1, FOREVER, -1)
+    before: Way | None = None
+    time: int = -1  # the earliest rank at which it can have come so far
+
+    def steps(self) -> list[Way]:
+        """Its beginnings, from the empty order to itself."""
+        ways = [self]
+        while (before := ways[-1].before) is not None:
+            ways.append(before)
+        return ways[::-1]
+
+
+class _Other:
+    def __repr__(self) -> str:
+        return "another value"
+
+
+OTHER = _Other()  # stands for all values that no operation looks for
+
+
+def sought(task: Task) -> list[Any]:
+    """The values that a task of a register or a store compares with, or has seen."""
+    compared = [task.value[0]] if task.f in ("cas", "refused") else []
+    return [*compared, task.result] if task.f in (*READS, "refused") else compared
 
 
 def observing(model: Model, tasks: Sequence[Task]) -> Callable[[Task], bool]:
@@ -112,17 +150,12 @@ def real_time_edges(tasks: Sequence[Task]) -> list[Edge]:
 def folded(edges: Sequence[Edge], keep: int) -> tuple[list[Edge], list[Fold]]:
     """The edges with every long chain of compare-and-sets as one arrow, which says how many lie
     between; and these chains. `keep` is an operation (by `at`) that no chain may hide."""
-    into: dict[int, list[Edge]] = {}
-    out: dict[int, list[Edge]] = {}
-    for edge in edges:
-        into.setdefault(edge.target, []).append(edge)
-        out.setdefault(edge.source, []).append(edge)
+    into, out = grouped(edges, lambda edge: edge.target), grouped(edges, lambda edge: edge.source)
 
     def is_link(at: int) -> bool:
         """Whether an operation only leads on from one compare-and-set to the next."""
-        ends = into.get(at, []), out.get(at, [])
-        one = len(ends[0]) == len(ends[1]) == 1
-        return one and at != keep and all(e[0].label == CHAINED for e in ends)
+        labels = ([edge.label for edge in ends.get(at, ())] for ends in (into, out))
+        return at != keep and all(one == [CHAINED] for one in labels)
 
     folds = []
     for first in edges:

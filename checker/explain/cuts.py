@@ -19,7 +19,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task, classes
-from weaklink.checker.explain.core import Core, observing
+from weaklink.checker.explain.core import OTHER, Core, observing, sought
 from weaklink.checker.explain.idle import without_idle
 from weaklink.checker.model import BLIND, UNKNOWN, Model, tag
 from weaklink.checker.models.register import CasRegister, Register
@@ -121,27 +121,10 @@ def _later_first(task: Task) -> int:
     return -task.ret
 
 
-class Other:
-    """A value that no operation mentions."""
-
-    def __repr__(self) -> str:
-        return "another value"
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Other)
-
-    def __hash__(self) -> int:
-        return hash(Other)
-
-
 def _looked_for(tasks: Iterable[Task]) -> list[Any]:
-    by_tag: dict[Any, Any] = {}
-    for task in tasks:
-        values: tuple[Any, ...] = (task.result,) if task.f == "read" else ()
-        if task.f in ("cas", "refused"):
-            values = (task.value[0], task.result) if task.f == "refused" else (task.value[0],)
-        by_tag.update((tag(value), (value,)) for value in values if value is not UNKNOWN)
-    return [*by_tag.values(), (Other(),)]
+    """The states of a register that the tasks can tell apart."""
+    values = (value for task in tasks for value in sought(task) if value is not UNKNOWN)
+    return [*{tag(value): (value,) for value in values}.values(), (OTHER,)]
 
 
 class _Passed:

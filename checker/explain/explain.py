@@ -29,7 +29,7 @@ from weaklink.checker.explain.words import (
 from weaklink.checker.explain.words.phrases import Case
 from weaklink.checker.model import UNKNOWN, Model, as_model, same, unseen
 from weaklink.harness.contracts.checker import Anomaly, Budget, Edge, Fold
-from weaklink.harness.fault_interval import FaultInterval, fault_words
+from weaklink.harness.fault_interval import background, fault_words
 from weaklink.harness.history import History
 
 MOST_OPS = 500  # of a window, nearest to the failing operation
@@ -52,10 +52,11 @@ def explain(
     key: Any,
     tasks: Sequence[Task],
     verdict: KeyVerdict,
-    faults: list[FaultInterval],
     budget: Budget,
+    earlier: str = "",
 ) -> Anomaly:
-    """The anomaly of an invalid key."""
+    """The anomaly of an invalid key. Where reads may be behind, `earlier` ends the headline of a
+    stale read: ", more than 5 ms earlier"."""
     given, model = model, as_model(model.of([task.f for task in tasks]))
     tasks, end = columns(tasks), verdict.end
     story, core = _tell_exact(history, model, tasks, end)
@@ -67,9 +68,8 @@ def explain(
         story, core = tell_searched(history, Cuts(model, until(tasks, end)), last, answers, budget)
     attempts = how_far(history, model, tasks, end, core, budget)
     story = registers.with_older_read(Case(history, model, tasks, story, last), last)
-    case = Case(history, model, tasks, story, story.blamed or last)
-    story = replace(story, sentence=story.sentence + counters_and_lists.could_be(case))
-    anomaly = anomaly_of(history, key, tasks, last, story, faults)
+    case = Case(history, model, tasks, story, story.blamed or last, earlier)
+    anomaly = _anomaly(case, key, last)
     told = {task.at for task in story.core} - story.free
     told |= set() if story.failed is None else {story.failed}
     anomaly = naming(history, anomaly, story.needed or answers.needed(told), given)
@@ -133,48 +133,42 @@ def _once_told(model: Model, tasks: Sequence[Task], first_end: int, budget: Budg
     return first_end
 
 
-def anomaly_of(
-    history: History,
-    key: Any,
-    tasks: Sequence[Task],
-    last: Task,
-    story: Explanation,
-    faults: list[FaultInterval],
-) -> Anomaly:
+def _anomaly(case: Case, key: Any, last: Task) -> Anomaly:
     """A story as an anomaly, with the window around it and the fault that was in force."""
-    ops, partner = history.ops, history.partner
-    end, wrong = ops[partner[last.at]].time, story.blamed or last
+    history, tasks, story, wrong = case.history, case.tasks, case.story, case.wrong
+    ops, partner, index = history.ops, history.partner, history.index
+    end = ops[partner[last.at]].time
     shown = [*(() if story.failed is None else (story.failed,)), *(t.at for t in story.core)]
     start = min(ops[at].time for at in (*shown, last.at))
-    during = [t for t in tasks if ops[t.at].time <= end and _return_time(history, t) >= start]
+    called = (t for t in tasks if ops[t.at].time <= end)
+    during = [t for t in called if not t.must or ops[partner[t.at]].time >= start]
     near = sorted(during, key=lambda t: abs(ops[t.at].time - ops[last.at].time))[:MOST_OPS]
     edges, folds = folded(story.edges, last.at)
     hidden = {at for fold in folds for at in fold.ops}
-    index = history.index
     optional = story.free
     if not story.starts:  # of an operation without an answer there is nothing to say
         optional &= {task.at for task in tasks if task.must}
-    answered = ops[partner[wrong.at]].time
+    asked, answered = ops[wrong.at], ops[partner[wrong.at]]
+    fault = fault_words(background(history), asked.time, answered.time, start, asked.node)
     return Anomaly(
-        sentence=story.sentence
-        + fault_words(faults, ops[wrong.at].time, answered, start, ops[wrong.at].node),
+        sentence=story.sentence + counters_and_lists.could_be(case) + fault,
         at=index(wrong.at),
         core=tuple(dict.fromkeys(index(at) for at in shown if at not in hidden)),
         ops=tuple(sorted({index(at) for at in (*(t.at for t in near), *shown)})),
         window=(start, end),
-        edges=tuple(Edge(index(e.source), index(e.target), e.kind, e.label) for e in edges),
+        edges=indexed(history, edges),
         key=key,
         kind=story.kind,
         verified=story.verified,
         starts=story.starts,
         name="saw the older value" if story.newer else "",
-        folded=tuple(
-            Fold(index(f.source), index(f.target), tuple(index(at) for at in f.ops)) for f in folds
-        ),
+        folded=tuple(Fold(index(f.source), index(f.target), (*map(index, f.ops),)) for f in folds),
         forgotten=tuple(index(t.at) for t in story.core if t.at in optional),
         more=story.more,
     )
 
 
-def _return_time(history: History, task: Task) -> int:
-    return history.ops[history.partner[task.at]].time if task.must else FOREVER
+def indexed(history: History, edges: Sequence[Edge]) -> tuple[Edge, ...]:
+    """The edges of a story as an anomaly has them."""
+    index = history.index
+    return tuple(replace(e, source=index(e.source), target=index(e.target)) for e in edges)

@@ -13,48 +13,40 @@ the same, or to the end. So it is still an order without the operation.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task
-from weaklink.checker.explain.core import Core
-from weaklink.checker.model import BLIND, Model, tag
+from weaklink.checker.explain.core import OTHER, Core, sought
+from weaklink.checker.model import BLIND, Model
 from weaklink.checker.models.kv import KvAppend
-
-
-class Dark:
-    """Any text that nobody looks for."""
-
-    def __repr__(self) -> str:
-        return "another value"
-
-
-DARK = Dark()
 
 
 class LiveTexts(KvAppend):
     """The model of a store of strings, for these tasks only."""
 
     def __init__(self, tasks: Iterable[Task]) -> None:
-        self._sought = sorted({text for task in tasks for text in _sought(task)})
+        texts = (text or "" for task in tasks for text in sought(task))  # a get may return None
+        self._sought = sorted({text for text in texts if isinstance(text, str)})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The string after an operation; DARK for any that nobody looks for."""
-        if f == "append" and state is DARK:
-            return DARK
-        after = super().step(state, f, value, result)
-        return DARK if isinstance(after, str) and not self._is_live(after) else after
+        """The text after an operation."""
+        if f == "append" and state is OTHER:
+            return OTHER
+        return self._seen(super().step(state, f, value, result))
 
     def lands(self, f: str, value: Any, result: Any) -> Any:
-        """The string that an operation always leads to; DARK for any that nobody looks for."""
-        after = super().lands(f, value, result)
-        return DARK if isinstance(after, str) and not self._is_live(after) else after
+        """The text that an operation always leads to."""
+        return self._seen(super().lands(f, value, result))
 
-    def _is_live(self, text: str) -> bool:
+    def _seen(self, text: Any) -> Any:
+        """OTHER in place of a dark text."""
+        if not isinstance(text, str):
+            return text
         at = bisect_left(self._sought, text)
-        return at < len(self._sought) and self._sought[at].startswith(text)
+        return text if at < len(self._sought) and self._sought[at].startswith(text) else OTHER
 
 
 def live(model: Model, tasks: Iterable[Task]) -> Any:
@@ -66,42 +58,23 @@ def without_dark(model: Model, core: Core) -> Core:
     """A core of a store of strings without the optional tasks that lead only into the dark. Any
     other core stays as it is."""
     texts = live(model, core.tasks)
-    if texts is model or any(_is_told_by(texts, task) for task in core.tasks):
+    if texts is model or any(_sees_dark(texts, task) for task in core.tasks):
         return core
-    dark = core.optional - _ways(texts, core)
+    dark, reached, todo = set(core.optional), set(core.starts), list(core.starts)
+    for state in todo:  # it grows
+        for task in core.tasks:
+            after = texts.step(state, task.f, task.value, task.result)
+            if after not in (None, OTHER):
+                dark.discard(task.at)
+                todo += {after} - reached
+                reached.add(after)
     left = [task for task in core.tasks if task.at not in dark]
     fewer = replace(core, tasks=left, optional=core.optional - dark)
     return without_dark(model, fewer) if dark else core
 
 
-def _is_told_by(model: LiveTexts, task: Task) -> bool:
+def _sees_dark(texts: LiveTexts, task: Task) -> bool:
     """Whether a task is legal in the dark, and might not be elsewhere."""
     head = task.f, task.value, task.result
-    is_free = task.f == "append" or model.kind(*head) == BLIND
-    return not is_free and model.step(DARK, *head) is not None
-
-
-def _ways(model: LiveTexts, core: Core) -> set[int]:
-    """The tasks (by `at`) that lead to a live text from one that may be there."""
-    ats: set[int] = set()
-    reached, todo = set(map(tag, core.starts)), list(core.starts)
-    while todo:
-        state = todo.pop()
-        for task in core.tasks:
-            after = model.step(state, task.f, task.value, task.result)
-            if after is None or after is DARK:
-                continue
-            ats.add(task.at)
-            if tag(after) not in reached:
-                reached.add(tag(after))
-                todo.append(after)
-    return ats
-
-
-def _sought(task: Task) -> Iterator[str]:
-    """The texts that a task can tell from others."""
-    values = [task.result] if task.f in ("get", "refused") else []
-    values += [task.value[0]] if task.f in ("cas", "refused") else []
-    yield from (value for value in values if isinstance(value, str))
-    if task.f == "get" and task.result is None:
-        yield ""
+    is_free = task.f == "append" or texts.kind(*head) == BLIND
+    return not is_free and texts.step(OTHER, *head) is not None

@@ -17,10 +17,10 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from weaklink.checker.encode.tasks import Task, forget
+from weaklink.checker.encode.tasks import Task
 from weaklink.checker.explain.core import MOST_NAMED, Core
 from weaklink.checker.explain.cuts import Cuts
-from weaklink.checker.explain.live_texts import live, without_dark
+from weaklink.checker.explain.live_texts import without_dark
 from weaklink.checker.explain.relaxed_search import RelaxedSearch, Unsure
 from weaklink.checker.explain.trials import Trials
 from weaklink.checker.fewest import fewest
@@ -109,7 +109,7 @@ class Hunt:
         return None
 
     def _search(self, cut: Core) -> RelaxedSearch:
-        return RelaxedSearch(live(self._cuts.model, cut.tasks), cut, self._cuts.observes)
+        return RelaxedSearch(self._cuts.model, cut, self._cuts.observes)
 
     def _contradict(
         self, search: RelaxedSearch, given: list[Task], added: list[Task], most: int
@@ -117,7 +117,7 @@ class Hunt:
         """Whether the given and the added tasks come to contradict one another. As long as they
         have an order, a task that refutes it is added."""
         while (order := search.order(given + added)) is not None:
-            refuting = search.refuting(order) if len(added) < most else []
+            refuting = search.refuting(order, given + added) if len(added) < most else []
             if not refuting or self._budget.expired():
                 return False
             added.append(max(refuting, key=lambda task: task.ret))
@@ -165,5 +165,4 @@ def core_of(cuts: Cuts, kept: Sequence[Task]) -> Core:
     if not cut.starts or cut.moment == cuts.tasks[0].call:
         cut = cuts.at(-1)
     core = cuts.keeping(cut, kept)
-    tasks = [forget(task) if task.at in core.optional else task for task in core.tasks]
-    return cuts.without_idle(replace(core, tasks=tasks, optional=frozenset()), ())
+    return cuts.without_idle(replace(core, tasks=core.forgotten, optional=frozenset()), ())

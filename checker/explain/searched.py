@@ -13,7 +13,6 @@ from weaklink.checker.explain.answers import Answers
 from weaklink.checker.explain.core import MOST_NAMED, Core, Explanation, observing
 from weaklink.checker.explain.cuts import Cuts
 from weaklink.checker.explain.idle import without_idle
-from weaklink.checker.explain.live_texts import live
 from weaklink.checker.explain.minimize import FEW, shrink
 from weaklink.checker.explain.relaxed_search import RelaxedSearch
 from weaklink.checker.explain.trials import NOWHERE, Trials, as_history
@@ -79,7 +78,7 @@ def contradicts(model: Model, core: Core) -> bool | None:
     verdict = verify_core.has_no_order(model, core.tasks, core.starts, core.optional)
     if verdict is not None:
         return verdict
-    search = RelaxedSearch(live(model, core.tasks), core, observing(model, core.tasks))
+    search = RelaxedSearch(model, core, observing(model, core.tasks))
     return search.has_no_order([t for t in core.tasks if t.at not in core.optional]) or None
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.checker.decide.decide import now
-from weaklink.checker.encode.tasks import FOREVER, Task, forget
+from weaklink.checker.encode.tasks import FOREVER, Task
 from weaklink.checker.explain.core import Core
 from weaklink.checker.explain.live_texts import live
 from weaklink.checker.model import BLIND, UPDATE, Model, Wrapper
@@ -42,11 +42,10 @@ class Trials:
 
 def as_history(model: Model, core: Core) -> tuple[Model, list[Task]]:
     """A model and tasks that have an order if the core has one."""
-    tasks = [forget(task) if task.at in core.optional else task for task in core.tasks]
     if not core.is_cut:
-        return model, tasks
+        return model, core.forgotten
     first = [Task(START, i, None, -1, FOREVER, -1 - i) for i in range(len(core.starts))]
-    return Anywhere(model, core.starts), first + tasks
+    return Anywhere(model, core.starts), first + core.forgotten
 
 
 class Anywhere(Wrapper):

@@ -7,7 +7,7 @@ does not rest on how it was found.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from weaklink.checker.encode.tasks import Task
@@ -28,61 +28,29 @@ def has_no_order(
     where that takes too long to say."""
     if len(tasks) > MOST_TASKS:
         return None
-    search = _Search(model, tasks, optional)
-    for start in starts or [model.initial()]:
-        has_order = search.has_order(start)
-        if has_order is not False:
-            return None if has_order is None else False
-    return True
+    tasks = sorted(tasks, key=lambda task: task.call)
 
+    def bits(are_in: Iterable[bool]) -> int:
+        return sum(is_in << i for i, is_in in enumerate(are_in))
 
-class _Search:
-    def __init__(self, model: Model, tasks: Sequence[Task], optional: Collection[int]) -> None:
-        self._model = model
-        self._tasks = tasks = sorted(tasks, key=lambda task: task.call)
-        must = [task.must and task.at not in optional for task in tasks]
-        self._must = sum(1 << i for i, is_must in enumerate(must) if is_must)
-        # What must be done before task i, since it had returned before that was called, and what
-        # must not be done, since it was called after that had returned.
-        self._before = [
-            sum(1 << j for j, other in enumerate(tasks) if must[j] and other.ret < task.call)
-            for task in tasks
-        ]
-        self._later = [
-            sum(1 << j for j, other in enumerate(tasks) if task.ret < other.call) for task in tasks
-        ]
-        self._steps = 0
-
-    def has_order(self, start: Any) -> bool | None:
-        """Whether what must be done can be done from `start`; None where it takes too long."""
-        seen = set()
-        stack = [(0, start)]
-        while stack:
-            done, state = stack.pop()
-            if done & self._must == self._must:
-                return True
-            name = done, tag(state)
-            if name in seen:
-                continue
-            seen.add(name)
-            self._steps += 1
-            if self._steps > MOST_STEPS:
-                return None
-            stack += self._next(done, state)
-        return False
-
-    def _next(self, done: int, state: Any) -> list[tuple[int, Any]]:
-        successors = []
-        left = ~done & ((1 << len(self._tasks)) - 1)
-        while left:
-            i = (left & -left).bit_length() - 1
-            left &= left - 1
-            if self._before[i] & ~done:
+    must = bits(task.must and task.at not in optional for task in tasks)
+    before = [must & bits(other.ret < task.call for other in tasks) for task in tasks]
+    later = [bits(task.ret < other.call for other in tasks) for task in tasks]
+    seen = set()
+    stack = [(0, start) for start in reversed(starts or [model.initial()])]
+    while stack:
+        done, state = stack.pop()
+        if done & must == must:
+            return False
+        if (name := (done, tag(state))) in seen:
+            continue
+        seen.add(name)
+        if len(seen) > MOST_STEPS:
+            return None
+        for i, task in enumerate(tasks):
+            if before[i] & ~done:
                 break  # all that were called later must wait, too
-            if self._later[i] & done:
-                continue
-            task = self._tasks[i]
-            after = self._model.step(state, task.f, task.value, task.result)
-            if after is not None:
-                successors.append((done | 1 << i, after))
-        return successors
+            if not (done >> i & 1 or later[i] & done):
+                after = model.step(state, task.f, task.value, task.result)
+                stack += [] if after is None else [(done | 1 << i, after)]
+    return True

@@ -24,6 +24,7 @@ class Case(Struct, frozen=True):
     tasks: Sequence[Task]
     story: Explanation
     wrong: Task
+    earlier: str = ""  # how long before a stale read the newer value was there, if that matters
 
     @property
     def name(self) -> str:
@@ -33,7 +34,7 @@ class Case(Struct, frozen=True):
 
     def node(self, task: Task | None = None) -> str:
         """The node that answered a task, by default the wrong one; "" if it is not known."""
-        return _call(self.history, (task or self.wrong).at).served_by
+        return call_at(self.history, (task or self.wrong).at).served_by
 
 
 def say(history: History, task: Task) -> wording.Phrase:
@@ -43,10 +44,11 @@ def say(history: History, task: Task) -> wording.Phrase:
 
 def say_at(history: History, at: int) -> wording.Phrase:
     """The operation invoked at this place of a history, in words."""
-    return wording.say(_call(history, at), history.timed)
+    return wording.say(call_at(history, at), history.timed)
 
 
-def _call(history: History, at: int) -> Call:
+def call_at(history: History, at: int) -> Call:
+    """The operation invoked at this place of a history."""
     end = history.partner[at]
     return Call(history.ops[at], history.ops[end] if end >= 0 else None)
 
@@ -55,7 +57,7 @@ def after(history: History, late: Task, early: Task) -> str:
     """Say that one operation came after another had been answered, as a stale read does: "read by
     process 3 returned 4 at 9 ms, 2 ms after write 7 by process 1 had been acknowledged"."""
     second, first = say(history, late), say(history, early)
-    if _call(history, late.at).is_unsure:
+    if call_at(history, late.at).is_unsure:
         return f"{second} was called after {had(first)}"
     gap = "after"
     if second.returned is not None and first.returned is not None:

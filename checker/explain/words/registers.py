@@ -60,8 +60,8 @@ def headline(case: Case) -> str | None:
     if write and (reads := _reads_without(case, write, seen)):
         lost = wording.value(write.written)
         return f"lost write: {lost} was acknowledged, but all {reads} later reads returned {value}"
-    kind = "stale read: " if wrong.f in READS else ""
-    return f"{kind}{did} after {new} had been {'read' if newer.f in READS else 'written'}"
+    said = f"{did} after {new} had been {'read' if newer.f in READS else 'written'}"
+    return f"stale read: {said}{case.earlier}" if wrong.f in READS else said
 
 
 def _reads_without(case: Case, write: Task, old: Any) -> int:
