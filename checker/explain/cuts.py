@@ -56,7 +56,7 @@ class Cuts:
             return Core(tasks, _looked_for(tasks), moment)
         if self._states or self.model.defines(Model.needs):
             return Core(tasks, self._states, moment)
-        return Core(tasks, self._passed.at(moment), moment)
+        return Core(tasks, self._passed_at(moment), moment)
 
     def anchors(self, last: Task) -> Iterator[Core]:
         """The cuts at anchors before `last`, the latest first, and then the beginning. There are
@@ -104,8 +104,11 @@ class Cuts:
     def observes(self) -> Callable[[Task], bool]:
         """Tells of each of the tasks whether it never changes the state."""
         known = observing(self.model, self.tasks)
-        is_known = self.model.defines(Model.kind) or any(map(known, self.tasks))
-        return known if is_known else self._passed.observes
+        if self.model.defines(Model.kind) or any(map(known, self.tasks)) or not self._passed:
+            return known
+        scan, changing = self._scan, self._scan.table.changing()  # in the states that were passed
+        ats = {t.at for t, c in zip(scan.tasks, scan.class_of, strict=True) if c in changing}
+        return lambda task: task.at not in ats
 
     @cached_property
     def _states(self) -> list[Any]:
@@ -113,8 +116,20 @@ class Cuts:
         return table.states if table.close(MOST_STATES, 100_000) else []
 
     @cached_property
-    def _passed(self) -> _Passed:
-        return _Passed(self.model, self.tasks)
+    def _scan(self) -> Scan:
+        return Scan(self.model, self.tasks, drop=False)
+
+    @cached_property
+    def _passed(self) -> list[set[int]] | None:
+        """Before each return, the states that any order passes; None if that takes too long."""
+        return states_passed(self._scan, SLICES)
+
+    def _passed_at(self, moment: int) -> list[Any]:
+        """The states at a moment; none where they are too many, or not known."""
+        scan = self._scan
+        step = bisect_left(scan.returns, moment, key=lambda i: scan.tasks[i].ret)
+        states = sorted(self._passed[step]) if self._passed else []
+        return [scan.table.states[s] for s in states] if len(states) <= MOST_PASSED else []
 
 
 def _later_first(task: Task) -> int:
@@ -125,28 +140,3 @@ def _looked_for(tasks: Iterable[Task]) -> list[Any]:
     """The states of a register that the tasks can tell apart."""
     values = (value for task in tasks for value in sought(task) if value is not UNKNOWN)
     return [*{tag(value): (value,) for value in values}.values(), (OTHER,)]
-
-
-class _Passed:
-    """What an object goes through in any order of a history that has none."""
-
-    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
-        scan = Scan(model, tasks, drop=False)
-        self._found = states_passed(scan, SLICES)
-        self._states = scan.table.states
-        self._returns = [scan.tasks[i].ret for i in scan.returns]
-        changing = scan.table.changing() if self._found else set(scan.class_of)
-        self._changing = {
-            task.at for task, c in zip(scan.tasks, scan.class_of, strict=True) if c in changing
-        }
-
-    def at(self, moment: int) -> list[Any]:
-        """The states at a moment; none where they are too many, or not known."""
-        if self._found is None:
-            return []
-        states = self._found[bisect_left(self._returns, moment)]
-        return [self._states[s] for s in sorted(states)] if len(states) <= MOST_PASSED else []
-
-    def observes(self, task: Task) -> bool:
-        """Whether a task never changed a state that the object came to."""
-        return task.at not in self._changing

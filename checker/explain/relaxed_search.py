@@ -98,14 +98,16 @@ class RelaxedSearch:
 
     def _next(self, way: Way, kept: Sequence[Task], others: Sequence[list[Task]]) -> list[Way]:
         """The orders that are one task longer."""
-        time = way.time
-        left = [(1 << i, task) for i, task in enumerate(kept) if not way.done >> i & 1]
-        until = min((task.ret for _, task in left), default=FOREVER)  # all comes before that
+        time, until = way.time, FOREVER  # until a kept task that is not done returns
+        near, left = [], ~way.done
+        while (i := (left & -left).bit_length() - 1) < len(kept) and kept[i].call < until:
+            near.append((1 << i, kept[i]))
+            until, left = min(until, kept[i].ret), left & (left - 1)
         if time >= until:
             return []
         ways = []
-        for bit, task in left:
-            if task.call < until and (after := self._step(way.state, task)) >= 0:
+        for bit, task in near:
+            if (after := self._step(way.state, task)) >= 0:
                 ways.append(Way(after, way.done | bit, task, way, max(time, task.call)))
                 if task.call <= time and self._observes(task):
                     return ways[-1:]  # it may as well look now as later

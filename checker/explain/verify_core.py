@@ -47,10 +47,10 @@ def has_no_order(
         seen.add(name)
         if len(seen) > MOST_STEPS:
             return None
-        for i, task in enumerate(tasks):
-            if before[i] & ~done:
-                break  # all that were called later must wait, too
-            if not (done >> i & 1 or later[i] & done):
+        left = ~done  # in the order of calls: once one must wait, all later ones must, too
+        while (i := (left & -left).bit_length() - 1) < len(tasks) and not before[i] & ~done:
+            task, left = tasks[i], left & (left - 1)
+            if not later[i] & done:
                 after = model.step(state, task.f, task.value, task.result)
                 stack += [] if after is None else [(done | 1 << i, after)]
     return True

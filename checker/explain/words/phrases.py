@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
@@ -10,10 +10,10 @@ from msgspec import UNSET, Struct
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.explain.core import Explanation
 from weaklink.checker.model import READS, Model, freeze, same
+from weaklink.checker.violation import who
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.history import Call, History
-from weaklink.harness.op import FAIL
 
 
 class Case(Struct, frozen=True):
@@ -100,12 +100,17 @@ def nobody(history: History, at: int, value: Any, done: str) -> str:
     return f"which nobody had {done}{lookalike(history, at, value)}"
 
 
+def others(history: History, at: int) -> Iterator[tuple[int, Call]]:
+    """The other operations on the same key as the one at this place, each with its own place."""
+    ops = history.ops
+    places = (i for i in history.invoked if i != at and ops[i].key == ops[at].key)
+    return ((i, call_at(history, i)) for i in places)
+
+
 def lookalike(history: History, at: int, wanted: Any) -> str:
     """What may have been taken for a value that nobody asked for: to JSON and EDN 1, 1.0 and "1"
     are three values. Nothing where there is none. `at` is the place of an operation on the key."""
-    ops = history.ops
-    others = (ops[i] for i in history.invoked if i != at and ops[i].key == ops[at].key)
-    for value in (freeze(op.value) for op in others):
+    for value in (freeze(call.invoke.value) for _, call in others(history, at)):
         is_part = type(value) is tuple and any(same(part, wanted) for part in value)
         is_like = is_part or _normalized(value) == _normalized(wanted)
         if value is not None and not same(value, wanted) and is_like:
@@ -116,18 +121,19 @@ def lookalike(history: History, at: int, wanted: Any) -> str:
 def failed(history: History, at: int, wanted: Any) -> tuple[int | None, str]:
     """An operation (by `at`) on the same key as the one at this place that asked for a value and
     certainly failed, and what to say of it; None where there is none."""
-    ops, partner = history.ops, history.partner
-    for i in history.invoked:
-        asked, ended = ops[i], partner[i]
-        if i > partner[at] >= 0:  # which nobody can have seen
+    for i, call in others(history, at):
+        if i > history.partner[at] >= 0:  # which nobody can have seen
             break
-        if i == at or ended < 0 or ops[ended].type != FAIL or asked.key != ops[at].key:
-            continue
-        new = asked.value[1] if asked.f == "cas" else asked.value
-        if asked.f in ("write", "cas", "add") and same(freeze(new), wanted):
-            why = "" if ops[ended].error is UNSET else f" ({ops[ended].error})"
-            return i, f"which only the failed {asked.f} by process {asked.process}{why} asked for"
+        if call.is_failed and asks_for(call, wanted):
+            why = "" if call.last.error is UNSET else f" ({call.last.error})"
+            return i, f"which only the failed {call.invoke.f} by {who(call)}{why} asked for"
     return None, ""
+
+
+def asks_for(call: Call, value: Any) -> bool:
+    """Whether an operation was to write or add this value."""
+    f, given = call.invoke.f, call.invoke.value
+    return f in ("write", "cas", "add") and same(freeze(given[1] if f == "cas" else given), value)
 
 
 def _normalized(value: Any) -> str:

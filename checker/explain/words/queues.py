@@ -47,22 +47,27 @@ def headline(case: Case) -> str | None:
 def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     if isinstance(violation, Disorder):
-        first, lives = violation.first, violation.lives
+        blamed, named = _blamed(violation), [violation.first, *(p.put for p in violation.lives)]
         sentence, edges = _tell_order(history, violation), _forced(violation)
         if wild := violation.wild:
             takes = wild[0].f if len(wild) == 1 else f"{len(wild)} operations {wild[0].f}"
             sentence += f", whatever the {takes} without an answer took"
-        sentence += phrases.shown_by(history, last, [first, *(pair.put for pair in lives)])
+        sentence += phrases.shown_by(history, last, named)
     elif violation.kind == TWICE:
-        second, first, put = violation.tasks
+        blamed, (second, first, put) = None, violation.tasks
         sentence = phrases.both(history, second, first, f"it was {DONE[put.f]} once")
         edges = [_taken(Pair(put, take)) for take in (first, second)]
     else:
-        first = violation.tasks[0]
+        blamed = violation.tasks[0]
         sentence, edges = _tell_phantom(history, *violation.tasks)
     story = explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
-    is_named = first is not None and first.must and sentence.startswith(say(history, first).whole)
-    return replace(story, blamed=first) if is_named else story
+    return replace(story, blamed=blamed) if blamed and blamed.must else story
+
+
+def _blamed(violation: Disorder) -> Task | None:
+    """The take that came out of its turn; None where it may be any of several pops."""
+    is_knot = violation.lives[0].put.f == "push" and len(violation.lives) != 2
+    return None if is_knot and violation.kind != EMPTY else violation.first
 
 
 def _tell_phantom(history: History, take: Task, put: Task | None = None) -> tuple[str, list[Edge]]:
@@ -75,9 +80,9 @@ def _tell_phantom(history: History, take: Task, put: Task | None = None) -> tupl
 
 def _tell_order(history: History, violation: Disorder) -> str:
     """What came out of its turn, and what was in the way."""
-    first, lives = violation.first, violation.lives
+    first, lives = _blamed(violation), violation.lives
     values, f = [wording.value(pair.put.value) for pair in lives], lives[0].put.f
-    if first is None or (violation.kind != EMPTY and f == "push" and len(lives) != 2):
+    if first is None:
         return (
             f"no order of the pushes and pops of {wording.listed(values, 'and')} is that of a "
             "stack: at each moment one of them was inside, so one of them had to be pushed first "

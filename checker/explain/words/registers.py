@@ -14,12 +14,11 @@ from weaklink.checker.exact.unique_values import Conflict
 from weaklink.checker.explain.core import CHAINED, Explanation, real_time
 from weaklink.checker.explain.words import phrases
 from weaklink.checker.explain.words.phrases import Case, say
-from weaklink.checker.model import READS, UNKNOWN, Model, freeze, same
+from weaklink.checker.model import READS, UNKNOWN, Model, same
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
-from weaklink.harness.op import FAIL
 
 OPERATIONS = frozenset({*READS, *wording.WRITES, "refused"})
 MODELS = ("register", "cas-register", "kv", "kv-append")
@@ -152,40 +151,37 @@ def _older(read: int, write: int) -> Edge:
 # a read came before the write that ended its value. The story is a cycle of them.
 
 
-def tell(history: History, values: Values, violation: Conflict, last: Task) -> Explanation:
-    """The story of a violation; `last` is the operation at whose return it was complete."""
-    teller = _Teller(history, values, last)
-    tell_of = {
+def tell(history: History, values: Values, conflict: Conflict, last: Task) -> Explanation:
+    """The story of a conflict; `last` is the operation at whose return it was complete."""
+    teller = _Teller(history, values, conflict, last)
+    return {
         unique_values.PHANTOM: teller.phantom,
         unique_values.BETWEEN: teller.between,
         unique_values.INSIDE: teller.inside,
         unique_values.KEPT: teller.kept,
-    }
-    story = tell_of.get(violation.kind, teller.clash)(violation)
-    return replace(story, kind=violation.kind)
+    }.get(conflict.kind, teller.clash)()
 
 
 class _Teller:
-    def __init__(self, history: History, values: Values, last: Task) -> None:
-        self._history = history
-        self._v = values
-        self._last = last
+    """Tells a conflict. Until the story is made, tasks are known by their places in `values`."""
+
+    def __init__(self, history: History, values: Values, conflict: Conflict, last: Task) -> None:
+        self._history, self._v, self._conflict, self._last = history, values, conflict, last
+        self._core = [*conflict.proof, *conflict.tasks]
 
     def _say(self, i: int) -> wording.Phrase:
         return say(self._history, self._v.tasks[i])
 
-    def _at(self, i: int) -> int:
-        return self._v.tasks[i].at
+    def _story(self, sentence: str, edges: Sequence[Edge] = ()) -> Explanation:
+        tasks = self._v.tasks
+        core = {task.at: task for task in (*(tasks[i] for i in self._core), self._last)}
+        edges = [replace(e, source=tasks[e.source].at, target=tasks[e.target].at) for e in edges]
+        kind = self._conflict.kind
+        return Explanation(tuple(core.values()), tuple(dict.fromkeys(edges)), sentence, kind)
 
-    def _story(self, core: Sequence[int], edges: Sequence[Edge], sentence: str) -> Explanation:
-        tasks = [self._v.tasks[i] for i in dict.fromkeys(core)]
-        if self._last.at not in {task.at for task in tasks}:
-            tasks.append(self._last)
-        return Explanation(tuple(tasks), tuple(dict.fromkeys(edges)), sentence)
-
-    def phantom(self, violation: Conflict) -> Explanation:
+    def phantom(self) -> Explanation:
         """A value that was read before anybody had written it."""
-        first, needs = violation.tasks[0], violation.tasks[-1]
+        first, needs = self._conflict.tasks[0], self._conflict.tasks[-1]
         task = self._v.tasks[needs]
         wanted = task.value[0] if task.f == "cas" else task.result
         whole = self._say(first).whole
@@ -197,36 +193,33 @@ class _Teller:
         if writer is None:
             source, why = phrases.failed(self._history, self._last.at, wanted)
             whole += f", {why}" if why else self._never(wanted, task.f == "cas")
-            return replace(self._story(violation.tasks, (), whole), failed=source)
-        called = self._history.ops[self._at(writer)].time
+            return replace(self._story(whole), failed=source)
+        called = self._history.ops[self._v.tasks[writer].at].time
         returned = self._history.ops[self._history.partner[self._last.at]].time
         early = show(called - returned) + " " if self._history.timed else ""
         sentence = f"{whole}, {early}before {self._say(writer).what} was called"
-        edges = (
-            self._real_time(first, writer),
-            Edge(self._at(writer), self._at(needs), "wr", wording.value(wanted)),
-        )
-        return self._story((writer, *violation.tasks), edges, sentence)
+        self._core.insert(0, writer)
+        seen = Edge(writer, needs, "wr", wording.value(wanted))
+        return self._story(sentence, [real_time(first, writer), seen])
 
     def _writer(self, value: int) -> int | None:
         return next((i for i, new in enumerate(self._v.new) if new == value), None)
 
     def _never(self, wanted: Any, is_said: bool) -> str:
         """That nobody wrote a value, or only the operation itself, which failed."""
-        at = self._last.at
-        asked, ended = (self._history.ops[i] for i in (at, self._history.partner[at]))
-        if ended.type == FAIL and asked.f == "cas" and same(freeze(asked.value[1]), wanted):
+        at, call = self._last.at, phrases.call_at(self._history, self._last.at)
+        if call.is_failed and phrases.asks_for(call, wanted):
             return ", which nobody else asked for"
         if is_said:
             return phrases.lookalike(self._history, at, wanted)
         return f", {phrases.nobody(self._history, at, wanted, 'written')}"
 
-    def clash(self, violation: Conflict) -> Explanation:
+    def clash(self) -> Explanation:
         """Compare-and-sets that exclude each other, or a refusal that contradicts itself."""
-        said = [self._say(i) for i in violation.tasks]
-        if violation.kind == unique_values.IMPOSSIBLE:
+        said = [self._say(i) for i in self._conflict.tasks]
+        if self._conflict.kind == unique_values.IMPOSSIBLE:
             sentence = f"{said[0].whole}, though that is the value it compared with"
-        elif violation.kind == unique_values.DOUBLE_CAS:
+        elif self._conflict.kind == unique_values.DOUBLE_CAS:
             sentence = (
                 f"{said[-2].whole} and {said[-1].whole}: both took effect, though the value "
                 "they compared with was there only once"
@@ -234,23 +227,19 @@ class _Teller:
         else:
             each = ", ".join(map(str, said))
             sentence = f"no write leads to {each}: each follows only from another of them"
-        if violation.proof:
-            seen = ", ".join(self._say(i).whole for i in violation.proof)
+        if self._conflict.proof:
+            seen = ", ".join(self._say(i).whole for i in self._conflict.proof)
             sentence += f"; what had no answer is known from {seen}"
-        core = (*violation.proof, *violation.tasks)
-        return self._story(core, self._reads_from(core), sentence)
+        return self._story(sentence, self._reads_from(self._core))
 
-    def between(self, violation: Conflict) -> Explanation:
+    def between(self) -> Explanation:
         """Two blocks, each before the other in real time."""
-        assert violation.first is not None and violation.second is not None
-        core = (*violation.proof, *violation.tasks)
-        edges = self._reads_from(core)
-        for (a, b), (c, back) in (
-            (violation.first, violation.second),
-            (violation.second, violation.first),
-        ):
+        first, second = self._conflict.first, self._conflict.second
+        assert first is not None and second is not None
+        edges = self._reads_from(self._core)
+        for (a, b), (c, back) in ((first, second), (second, first)):
             edges += self._forced(a, b) + self._overwritten(a, c, back)
-        return self._story(core, edges, self._words((violation.first, violation.second)))
+        return self._story(self._words(first, second), edges)
 
     def _forced(self, a: int, b: int) -> list[Edge]:
         """What a pair in real time forces: one value before another. For the operation that cannot
@@ -260,7 +249,7 @@ class _Teller:
         if before is not None and after is not None and not self._is_last_seer(b):
             edges.append(self._version(before, after, (a, b)))
         if a >= 0 and ((before, after) != (a, b) or self._is_last_seer(b)):
-            edges.append(self._real_time(a, b))
+            edges.append(real_time(a, b))
         return edges
 
     def _overwritten(self, a: int, c: int, back: int) -> list[Edge]:
@@ -270,47 +259,46 @@ class _Teller:
         if after is None or back < 0:
             return []
         if self._is_last_seer(back):
-            return [_older(self._at(back), self._at(after))]
+            return [_older(back, after)]
         before, chained = self._own_writer(a), self._own_writer(back)
         if chained is None or chained == before:
             return []
         label = "a chain of compare-and-sets leaves no room between"
-        return [Edge(self._at(chained), self._at(after), "rw", label)]
+        return [Edge(chained, after, "rw", label)]
 
     def _is_last_seer(self, i: int) -> bool:
         """Whether this is the operation that cannot be placed, and it saw a value."""
-        return self._at(i) == self._last.at and self._v.kind[i] != WRITE
+        return self._v.tasks[i].at == self._last.at and self._v.kind[i] != WRITE
 
-    def inside(self, violation: Conflict) -> Explanation:
+    def inside(self) -> Explanation:
         """An operation that returned before one was called that a chain of compare-and-sets puts
         before it."""
-        assert violation.first is not None
-        later, earlier = violation.first
-        core = (*violation.proof, *violation.tasks)
-        edges = [*self._reads_from(core), self._real_time(later, earlier)]
+        assert self._conflict.first is not None
+        later, earlier = self._conflict.first
+        edges = [*self._reads_from(self._core), real_time(later, earlier)]
         if self._v.kind[earlier] == READ:  # else the chain itself closes the cycle
-            v = self._v
-            ends = (i for i in violation.tasks if v.kind[i] == CAS and v.old[i] == v.old[earlier])
-            edges += [_older(self._at(earlier), self._at(i)) for i in ends]
-        return self._story(core, edges, self._words((violation.first,)))
+            v, tasks = self._v, self._conflict.tasks
+            ends = (i for i in tasks if v.kind[i] == CAS and v.old[i] == v.old[earlier])
+            edges += [_older(earlier, i) for i in ends]
+        return self._story(self._words((later, earlier)), edges)
 
-    def kept(self, violation: Conflict) -> Explanation:
+    def kept(self) -> Explanation:
         """A refusal of the value that was there all the time."""
-        assert violation.first is not None
-        early, refused = violation.first
-        edges = self._reads_from(violation.tasks)
+        assert self._conflict.first is not None
+        early, refused = self._conflict.first
+        edges = self._reads_from(self._conflict.tasks)
         phrase, value = self._say(refused), wording.value(self._v.tasks[refused].value[0])
         sentence = f"{phrase.whole}, though the value was {value} all that time"
         if early >= 0:
-            edges.append(self._real_time(early, refused))
+            edges.append(real_time(early, refused))
             sentence += f": {self._say(early)} had been answered before it was called"
-        if violation.second is not None:
-            late = self._say(violation.second[1])
-            edges.append(self._real_time(refused, violation.second[1]))
+        if self._conflict.second is not None:
+            late = self._say(self._conflict.second[1])
+            edges.append(real_time(refused, self._conflict.second[1]))
             sentence += f", and {late} was called after it had returned"
         else:
             sentence += ", and nothing else can have been written before it returned"
-        return self._story((*violation.proof, *violation.tasks), edges, sentence)
+        return self._story(sentence, edges)
 
     def _reads_from(self, core: Sequence[int]) -> list[Edge]:
         """What of the core saw, or compared with, a value that another of the core wrote."""
@@ -321,25 +309,17 @@ class _Teller:
             source = writer.get(v.old[i])
             if source is None or source == i or v.kind[i] == REFUSED:
                 continue
-            task = v.tasks[i]
             if v.kind[i] == CAS:
-                edges.append(Edge(self._at(source), task.at, "ww", CHAINED))
+                edges.append(Edge(source, i, "ww", CHAINED))
             else:
-                edges.append(Edge(self._at(source), task.at, "wr", wording.value(task.result)))
+                edges.append(Edge(source, i, "wr", wording.value(v.tasks[i].result)))
         return edges
-
-    def _real_time(self, a: int, b: int) -> Edge:
-        return real_time(self._at(a), self._at(b))
 
     def _version(self, before: int, after: int, pair: tuple[int, int]) -> Edge:
         """One value before another, with the pair in real time that forces it."""
         a, b = (self._with_value(i) if i >= 0 else "the start" for i in pair)
-        label = (
-            "was written before"
-            if (before, after) == pair
-            else f"{a} returned before {b} was called"
-        )
-        return Edge(self._at(before), self._at(after), "ww", label)
+        why = f"{a} returned before {b} was called"
+        return Edge(before, after, "ww", "was written before" if (before, after) == pair else why)
 
     def _with_value(self, i: int) -> str:
         """An operation; of a read also what it returned, which ties it to a write."""
@@ -354,10 +334,10 @@ class _Teller:
             return i if i >= 0 else None
         return self._writer(self._v.old[i])
 
-    def _words(self, pairs: Sequence[tuple[int, int]]) -> str:
+    def _words(self, *pairs: tuple[int, int]) -> str:
         """The failing operation and what had been answered before it was called; else the facts."""
         for a, b in pairs:
-            if a >= 0 and self._at(b) == self._last.at:
+            if a >= 0 and self._v.tasks[b].at == self._last.at:
                 return phrases.after(self._history, self._v.tasks[b], self._v.tasks[a])
         facts = [
             f"{self._say(a)} had been answered before {self._say(b)} was called"

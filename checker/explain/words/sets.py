@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task
+from weaklink.checker.exact import append_only
 from weaklink.checker.exact.prefixes import Contradiction
 from weaklink.checker.exact.sets import DOUBLED, LATE, LOST, PARTED
 from weaklink.checker.explain.core import Explanation, explanation_of, real_time_edges
@@ -18,7 +19,6 @@ from weaklink.checker.models.queue import elements
 from weaklink.harness import wording
 from weaklink.harness.contracts.checker import Edge
 from weaklink.harness.history import History
-from weaklink.harness.op import FAIL
 
 
 def headline(case: Case) -> str | None:
@@ -54,7 +54,7 @@ def headline(case: Case) -> str | None:
     for earlier in (read for read in reads if isinstance(read, (tuple, frozenset))):
         if gone := [value for value in earlier if tag(value) not in there]:
             return f"{who} did not return {wording.value(gone[0])}, which an earlier read had seen"
-    return "two reads contradict each other" if story.kind.endswith("that part") else None
+    return "two reads contradict each other" if story.kind in (PARTED, append_only.PARTED) else None
 
 
 def _without(who: str, missing: Sequence[Any], done: Sequence[Any]) -> str | None:
@@ -92,23 +92,13 @@ def _tell_phantom(history: History, violation: Contradiction) -> tuple[str, int 
         return phrases.too_soon(history, seer, add), None
     if seer.f != "read":
         return f"{whole}, {phrases.nobody(history, seer.at, seer.value, 'added')}", None
-    strange = _unadded(history, seer.at, seer.result)
+    calls = (call for _, call in phrases.others(history, seer.at) if not call.is_failed)
+    added = {tag(freeze(call.invoke.value)) for call in calls if call.invoke.f == "add"}
+    strange = [element for element in seer.result if tag(element) not in added]
     failed, why = phrases.failed(history, seer.at, strange[0]) if len(strange) == 1 else (None, "")
     named = wording.few([wording.value(element) for element in strange])
     like = phrases.lookalike(history, seer.at, strange[0])
     return f"{whole}, with {named}, {why or 'which nobody had added'}{like}", failed
-
-
-def _unadded(history: History, at: int, among: Iterable[Any]) -> list[Any]:
-    """Which of these elements no add of the same key can have added."""
-    ops, partner, key = history.ops, history.partner, history.ops[at].key
-    added = {
-        tag(freeze(ops[i].value))
-        for i in history.invoked
-        if ops[i].f == "add" and ops[i].key == key
-        if partner[i] < 0 or ops[partner[i]].type != FAIL
-    }
-    return [value for value in among if tag(value) not in added]
 
 
 def _tell_late(history: History, high: Task, low: Task, last: Task) -> str:

@@ -52,7 +52,7 @@ def say_undecided(why: str, history: History, keys: int, left: Sequence[Undecide
         return f"{why}: not decided; {_how_far(history, left[0])}{_hard(left[0])}"
     decided = f"{fine} of {keys} keys decided" + (", all linearizable" if fine else "")
     parts = [f"key {wording.value(key.key)}: {_how_far(history, key)}" for key in left[:SHOWN]]
-    more = f" (and {len(left) - SHOWN} more keys)" if len(left) > SHOWN else ""
+    more = f" (and {wording.several(len(left) - SHOWN, 'more key')})" if left[SHOWN:] else ""
     return f"{why}: {decided}; {'; '.join(parts)}{more}{_hard(left[0])}"
 
 

@@ -29,6 +29,9 @@ def test_a_read_is_as_old_as_the_end_of_what_it_saw() -> None:
         "read by process 1 returned 2 at 51 ms, 20 ms after write 3 by process 0 had been "
         "acknowledged; at most 18 ms behind is allowed"
     )
+    assert result.headline == (
+        "stale read: a read returned 2 after 3 had been written, more than 18 ms earlier"
+    )
     labels = [e.label for e in result.anomalies[0].edges if e.kind == "rt"]
     assert labels == ["had returned more than 18 ms before"]
 
@@ -84,6 +87,8 @@ def test_a_node_that_goes_back_is_told() -> None:
         "read by process 2 through n1 returned [1] at 42 ms, 11 ms after a read by process 1 "
         "through n1 had returned [1, 2]: the node went back to an older version"
     )
+    assert result.headline == "a node went back to an older version"
+    assert result.anomalies[0].name == "went back"
     assert judged(*appended, *reads).verdict == VALID
 
 
