@@ -127,7 +127,7 @@ class Cuts:
     def _passed_at(self, moment: int) -> list[Any]:
         """The states at a moment; none where they are too many, or not known."""
         scan = self._scan
-        step = bisect_left(scan.returns, moment, key=lambda i: scan.tasks[i].ret)
+        step = bisect_left(range(len(scan.returns)), moment, key=scan.ends)
         states = sorted(self._passed[step]) if self._passed else []
         return [scan.table.states[s] for s in states] if len(states) <= MOST_PASSED else []
 

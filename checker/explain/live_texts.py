@@ -1,4 +1,4 @@
-"""A store's texts as far as a few operations tell them apart: all others are one, *dark*.
+"""A store's texts as far as a few operations tell them apart: all others are *dark*, and one state.
 
 A text is *live* if one that some operation looks for begins with it. Appends make no such text of
 any other, so those are all alike (checker/search/texts.py has the proof). That leaves few states,

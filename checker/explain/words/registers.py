@@ -154,12 +154,13 @@ def _older(read: int, write: int) -> Edge:
 def tell(history: History, values: Values, conflict: Conflict, last: Task) -> Explanation:
     """The story of a conflict; `last` is the operation at whose return it was complete."""
     teller = _Teller(history, values, conflict, last)
-    return {
+    tell_of = {
         unique_values.PHANTOM: teller.phantom,
         unique_values.BETWEEN: teller.between,
         unique_values.INSIDE: teller.inside,
         unique_values.KEPT: teller.kept,
-    }.get(conflict.kind, teller.clash)()
+    }
+    return tell_of.get(conflict.kind, teller.clash)()
 
 
 class _Teller:
