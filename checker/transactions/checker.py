@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import chain, combinations, islice
 from typing import Any
 
@@ -11,6 +11,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from weaklink.checker.calls import Unfit
+from weaklink.checker.fewest import fewest
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
 from weaklink.checker.transactions.level import KEYS, LEVELS, Level, implied, level as named
@@ -25,7 +26,8 @@ from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
 
 STRICTEST = "strict serializable"  # the level that is asked for where none is named
-TRIES = 200  # transactions that are left out to see whether the rest will do
+WAYS = 200  # that are tried, to take the reads that may be of a first value
+MOST = 50  # transactions that a proof needs, beyond which no smaller one is looked for
 
 # Reads that show no one version of their key: with them, there would be cycles that say the same.
 TORN = ("unrepeatable", "duplicate-elements", "incompatible-order")
@@ -70,26 +72,26 @@ class Transactions:
         try:
             asked = replace(parts(history), is_lenient=bool(self._allowed))
             if self._initial is None:
-                return self._judged(history, asked, budget)
+                return self._judged(asked, budget)
             if asked.over_lists and (len(asked.elements) or asked.is_write.any()):
                 return Result(UNKNOWN, "lists are empty at first: a first value is for registers")
-            return self._from_first(history, replace(asked, over_lists=False), budget)
+            return self._from_first(replace(asked, over_lists=False), budget)
         except Unfit as error:
             return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
 
-    def _from_first(self, history: History, asked: Parts, budget: Budget) -> Result:
+    def _from_first(self, asked: Parts, budget: Budget) -> Result:
         """Where a first value is written again, a read of it may be of either. The history is
         invalid if it is so without those reads, or whichever way they are taken."""
         likely, doubtful = starting(asked, self._initial)
-        certain = self._judged(history, likely, budget, list(doubtful))
+        certain = self._judged(likely.without(list(doubtful)), budget)
         if certain.verdict != VALID or not doubtful:
             return certain
         ways = chain.from_iterable(combinations(doubtful, n) for n in range(len(doubtful) + 1))
         results = []
-        for others in map(list, islice(ways, TRIES)):
+        for others in map(list, islice(ways, WAYS)):
             value = likely.value.copy()
             value[others] = [doubtful[read] for read in others]
-            results.append(self._judged(history, replace(likely, value=value), budget))
+            results.append(self._judged(replace(likely, value=value), budget))
             if results[-1].verdict == VALID:
                 return results[-1]
             if budget.expired():
@@ -100,26 +102,24 @@ class Transactions:
         note = f"{reads}: it is invalid whichever way they are taken"
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
-    def _judged(
-        self, history: History, asked: Parts, budget: Budget, without: Sequence[int] = ()
-    ) -> Result:
-        seen = observed(asked, without)
+    def _judged(self, asked: Parts, budget: Budget) -> Result:
+        seen = observed(asked)
+        untorn = _untorn(asked, seen.flaws)
         allowed = [flaw for flaw in seen.flaws if flaw.name in self._allowed]
-        flaws = tuple(flaw for flaw in seen.flaws if flaw.name not in self._allowed)
-        without = [*without, *(flaw.read for flaw in allowed if flaw.name in TORN)]
-        seen = replace(_sound(asked, without), flaws=flaws) if allowed else seen
+        flaws = [flaw for flaw in seen.flaws if flaw.name not in self._allowed]
+        if allowed:
+            seen = replace(observed(_untorn(asked, allowed)), flaws=flaws)
         levels = [level for level in self._levels if level != KEYS]
+        weaker = {weaker for level in levels for weaker in implied(level)}
         verdicts = judge_all(seen, budget, levels)
         if KEYS not in self._levels:  # which forbids them all
-            weaker = {weaker for level in levels for weaker in implied(level)}
-            flaws = tuple(flaw for flaw in flaws if Level(BREAKS[flaw.name]) in weaker)
-        without = [*without, *(flaw.read for flaw in seen.flaws if flaw.name in TORN)]
-        behind = _sound(asked, without) if flaws else seen  # a wrong read must not hide a cycle
+            flaws = [flaw for flaw in flaws if Level(BREAKS[flaw.name]) in weaker]
+        behind = _sound(untorn) if flaws else seen  # a wrong read must not hide a cycle
         found = judge_all(behind, budget, levels) if flaws else verdicts
-        cycles = _cycles(history, asked, behind, found, levels, budget)
+        cycles = _cycles(asked, behind, found, weaker, budget)
         if KEYS in self._levels:
-            each, of_keys = _each_key(history, asked, without, found, budget)
-            verdicts[KEYS] = Verdict(INVALID, KEYS.name) if flaws else each
+            each, of_keys = _each_key(untorn, found, budget)
+            verdicts[KEYS] = Verdict(INVALID) if flaws else each
             cycles += of_keys
         verdict = worst(verdicts[level].verdict for level in self._levels)
         data = _counted(asked, seen) | _held(verdicts, self._levels)
@@ -129,7 +129,7 @@ class Transactions:
         if verdict != INVALID:
             causes = (verdicts[level].cause for level in self._levels)
             return Result(verdict, next(filter(None, causes), None), data)
-        return _invalid(history, asked, flaws, cycles, data)
+        return _invalid(asked, flaws, cycles, data)
 
 
 def _allowable(name: str) -> str:
@@ -142,65 +142,72 @@ def _allowable(name: str) -> str:
     return known
 
 
-def _sound(asked: Parts, without: Sequence[int]) -> Observed:
+def _untorn(asked: Parts, flaws: Sequence[Flaw]) -> Parts:
+    return asked.without([flaw.read for flaw in flaws if flaw.name in TORN])
+
+
+def _sound(asked: Parts) -> Observed:
     """What came of transactions, as if no read were wrong by itself."""
-    return replace(observed(asked, without), flaws=())
+    return replace(observed(asked), flaws=())
 
 
 def _cycles(
-    history: History,
     asked: Parts,
     seen: Observed,
     verdicts: Mapping[Level, Verdict],
-    levels: Sequence[Level],
+    levels: Collection[Level],
     budget: Budget,
 ) -> list[Violation]:
-    """A cycle for each of the weakest levels that are broken, among those that `levels` imply."""
-    weaker = {weaker for level in levels for weaker in implied(level)}
+    """A cycle for each of the weakest of these levels that are broken."""
     cycles = [
-        Explanation(history, asked).cycle(fewest(seen, verdict.proof, level, budget), level)
+        Explanation(asked).cycle(_smallest(seen, verdict.proof, level, budget), level)
         for level, verdict in verdicts.items()
-        if level in weaker and verdict.proof and not _is_broken(implied(level)[1:], verdicts)
+        if level in levels and verdict.proof
+        if all(verdicts[weaker].verdict != INVALID for weaker in implied(level)[1:])
     ]
     return list({(one.kind, *one.edges): one for one in reversed(cycles)}.values())[::-1]
 
 
 def _each_key(
-    history: History,
-    asked: Parts,
-    without: Sequence[int],
-    verdicts: Mapping[Level, Verdict],
-    budget: Budget,
+    asked: Parts, verdicts: Mapping[Level, Verdict], budget: Budget
 ) -> tuple[Verdict, list[Violation]]:
     """Whether each key by itself is linearizable, and a cycle where one is not."""
     strict = named(STRICTEST)
     if verdicts[strict].verdict == VALID:
         return verdicts[strict], []
-    apart, order = key_by_key(asked)
-    seen = _sound(apart, np.flatnonzero(np.isin(order, without)).tolist())
+    apart = key_by_key(asked)
+    seen = _sound(apart)
     verdict = judge(seen, strict, budget)
-    if verdict.proof:
-        proof = fewest(seen, verdict.proof, strict, budget)
-        return verdict, [Explanation(history, apart).cycle(proof, KEYS)]
-    return verdict, []
+    proof = verdict.proof and _smallest(seen, verdict.proof, strict, budget)
+    return verdict, [Explanation(apart).cycle(proof, KEYS)] if proof else []
+
+
+def _smallest(seen: Observed, proof: Proof, level: Level, budget: Budget) -> Proof:
+    """A proof of which no transaction can be left out, unless time is short or there are many."""
+
+    def are_enough(some: list[int]) -> bool:
+        nonlocal proof
+        kept = proof.transactions().intersection(some)
+        if kept != proof.transactions() and not budget.expired():
+            proof = judge(seen.only(sorted(kept)), level, budget).proof or proof
+        return proof.transactions() <= kept
+
+    fewest(sorted(proof.transactions(), reverse=True), are_enough, MOST)  # the latest go first
+    return proof
 
 
 def _invalid(
-    history: History,
-    asked: Parts,
-    flaws: Sequence[Flaw],
-    cycles: Sequence[Violation],
-    data: dict[str, Any],
+    asked: Parts, flaws: Sequence[Flaw], cycles: Sequence[Violation], data: dict[str, Any]
 ) -> Result:
     """All anomalies counted by name, and some of them told: first a read of each kind that is wrong
     by itself, then the cycles."""
     firsts = list({flaw.name: flaw for flaw in reversed(flaws)}.values())
     others = [flaw for flaw in flaws if flaw not in firsts]
     rest = others[: max(DRAWN - len(firsts) - len(cycles), 0)]
-    reads = [Explanation(history, asked).flaw(flaw) for flaw in (*firsts, *rest)]
+    reads = [Explanation(asked).flaw(flaw) for flaw in (*firsts, *rest)]
     told = (*reads[: len(firsts)], *cycles, *reads[len(firsts) :])
     names = Counter([*(flaw.name for flaw in flaws), *(cycle.kind for cycle in cycles)])
-    result = result_of(history, told, data | {"names": dict(names)} | _hints(asked, flaws))
+    result = result_of(asked.history, told, data | {"names": dict(names)} | _hints(asked, flaws))
     return with_others(result, names.total() - 1, "anomaly", "anomalies")
 
 
@@ -210,7 +217,7 @@ def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:
     unwritten = [flaw.read for flaw in flaws if flaw.name in ("phantom", "future-read")]
     if unwritten and not asked.over_lists and not asked.first:
         keys = asked.key[unwritten]
-        nulls = ~asked.is_write & (asked.value == 0) & (asked.outcome[asked.txn] == TYPES.index(OK))
+        nulls = asked.is_read & (asked.value == 0)
         seen = {(asked.key[read], wording.value(asked.told(read))) for read in unwritten}
         over = asked.is_write & (asked.ret[asked.txn] < asked.call[asked.txn[unwritten[0]]])
         is_refuted = keys[0] in asked.key[over] or np.isin(keys, asked.key[nulls]).any()
@@ -221,28 +228,6 @@ def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:
     if any(flaw.name == "internal" for flaw in flaws):
         hints.append("if transactions need not see their own writes, say --allow internal")
     return {"hints": hints} if hints else {}
-
-
-def fewest(observed: Observed, proof: Proof, level: Level, budget: Budget) -> Proof:
-    """A proof of which no transaction can be left out, unless there is too little time or there are
-    too many."""
-    left = sorted(proof.transactions())
-    waiting = list(left)
-    for _ in range(TRIES):
-        if not waiting or budget.expired():
-            break
-        without = waiting.pop()
-        rest = [txn for txn in left if txn != without]
-        shorter = judge(observed.only(rest), level, budget).proof
-        if shorter is not None:
-            proof = shorter.renumbered(rest)
-            left = sorted(proof.transactions())
-            waiting = [txn for txn in waiting if txn in left]
-    return proof
-
-
-def _is_broken(levels: Iterable[Level], verdicts: Mapping[Level, Verdict]) -> bool:
-    return any(verdicts[level].verdict == INVALID for level in levels)
 
 
 def _counted(asked: Parts, seen: Observed) -> dict[str, Any]:

@@ -7,9 +7,7 @@ each pair of them.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from heapq import heappush, heapreplace
-from itertools import pairwise
+from heapq import heappop, heappush
 from typing import Any
 
 import numpy as np
@@ -17,11 +15,11 @@ from msgspec import Struct
 
 from weaklink.checker.compiled import Kernel, compiled
 from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.transactions import precedence
-from weaklink.checker.transactions.level import PLAIN, STRONG
-from weaklink.checker.transactions.observed import Observed, find, table
+from weaklink.checker.transactions import level, precedence
+from weaklink.checker.transactions.level import PLAIN, STRONG, Level
+from weaklink.checker.transactions.observed import NOBODY, Observed, Table, last_before
 from weaklink.checker.transactions.parts import Column
-from weaklink.checker.transactions.precedence import ANTI, CLOSED, FULL, NEVER, Writers
+from weaklink.checker.transactions.precedence import ANTI, APART, NEVER, ORDER, Edges, Writers
 
 # The kinds of edges beside those that a rule forces: their numbers come after ORDER, ANTI, APART.
 INSIDE, READ, KNOWN, SESSION, TIME, GUESS, REFUTED = range(3, 10)
@@ -38,76 +36,84 @@ class TooWide(Exception):
 
 class Shape(Struct, frozen=True):
     """What a level makes of transactions: `halves` is 2 where start and end are apart, `rules` are
-    those that hold, and with `to_end` the writers of a key are only in the order of their ends."""
+    those that hold, and with `to_end` the writers of a key are only in the order of their ends.
+    Where an order `is_searched`, what is inferred is a premise for more."""
 
-    halves: int
-    rules: tuple[int, ...]
+    halves: int = 1
+    rules: tuple[int, ...] = ()
     to_end: bool = False
+    is_searched: bool = True
+
+
+AT_ONCE = (level.VIEW, level.ATOMIC)  # where only what a transaction saw itself is a premise
+SHAPES = {
+    **dict.fromkeys((level.UNCOMMITTED, level.COMMITTED, *AT_ONCE), Shape(is_searched=False)),
+    level.CAUSAL: Shape(1, (ORDER,), is_searched=False),
+    level.PARALLEL: Shape(1, (ORDER,)),
+    level.PREFIX: Shape(2, (ORDER, ANTI), to_end=True),
+    level.SNAPSHOT: Shape(2, (ORDER, ANTI, APART)),
+    **dict.fromkeys((level.REPEATABLE, level.SERIALIZABLE), Shape(1, (ORDER, ANTI))),
+}
 
 
 class Events:
     """The graph, which grows as more is known. Edges are numbered in the order in which they were
     added; one that follows from others follows from edges before it."""
 
-    def __init__(self, observed: Observed, order: str, shape: Shape, *, grows: bool = True) -> None:
-        self.observed = observed
-        self.shape = shape
-        self.grows = grows  # whether what is inferred is a premise for more
-        self.at_once = ""  # where only what a transaction saw itself is one: "view" or "atomic"
+    def __init__(self, observed: Observed, asked: Level) -> None:
+        self.observed, self.level, self.shape = observed, asked, SHAPES[asked.isolation]
+        self.halves, self.txns = self.shape.halves, len(observed.happened)
+        reader, key, writer = observed.reads
+        self.reads = observed.first_read, key, writer
+        self.edges = Edges(*np.empty((4, 0), np.int32))
+        self.count = self.moments = 0
         self.is_closed = False  # whether the last edge closes a cycle
-        self.halves = shape.halves
-        self.txns = len(observed.happened)
-        self._rows = self.txns + len(observed.reads[0]) + len(observed.writes[0])
-        self.source, self.target, self.kind, self.cause = (np.empty(0, np.int32) for _ in range(4))
-        self.count = 0
-        self.moments = 0
-        self.order = order
+        self.is_covered = False  # whether chains are other than sessions
         if self.halves == 2:
             ids = np.flatnonzero(observed.happened)
             self._add(2 * ids, 2 * ids + 1, INSIDE)
-        sessions = _Sessions(observed)
-        if order != PLAIN:
-            before, after = sessions.next
-            self._follow(before, after, SESSION)
-        if order == STRONG:
+        if asked.order != PLAIN:
+            # whoever never returned comes after those before it in its session, and before none
+            last = last_before(_by_session(observed), observed.process, observed.ret != FOREVER)
+            self._follow(last[last >= 0], np.flatnonzero(last >= 0), SESSION)
+        if asked.order == STRONG:
             self._time()
-        reader, _, writer = observed.reads
-        by_others = np.flatnonzero(writer >= 0)
-        self._follow(writer[by_others], reader[by_others], READ, by_others)
+        if asked.isolation != level.UNCOMMITTED:
+            rows = np.flatnonzero(writer != NOBODY)
+            self._follow(writer[rows], reader[rows], READ, rows)
         self.nodes = self.halves * self.txns + self.moments
         self.given = self.count  # edges that are no order of writers
-        self.versions = observed.versions
-        self.reads = observed.first_read, observed.reads[1], writer
-        self._sessions = sessions
-        self.chains = 0
-        self.is_covered = False  # whether chains are other than sessions
-        self.later: Any = None  # events whose clocks have changed since rules were applied
-        self.sooner: Any = None
 
     def loop(self, kernel: Kernel) -> Kernel:
         """One of the loops of `precedence`, for one run over these events."""
-        return compiled(kernel, WORK * self._rows)
+        rows = self.txns + len(self.observed.reads[0]) + len(self.observed.writes[0])
+        return compiled(kernel, WORK * rows)
+
+    def end(self, txn: Any) -> Any:
+        """The end of a transaction, or those of several. The start is `halves * txn`."""
+        return self.halves * txn + self.halves - 1
 
     def _add(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
-        count = self.count + len(source)
-        if count > len(self.source):
-            self.grow(count)
-        new = slice(self.count, count)
-        self.source[new], self.target[new] = source, target
-        self.kind[new], self.cause[new] = kind, cause
+        count = self.count + np.size(source)
+        if count > len(self.edges.source):
+            self._grow(count)
+        for column, new in zip(self.edges, (source, target, kind, cause), strict=True):
+            column[self.count : count] = new
         self.count = count
 
     def _follow(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
         """Transactions a ended before transactions b started."""
-        self._add(self.halves * a + self.halves - 1, self.halves * b, kind, cause)
+        self._add(self.end(a), self.halves * b, kind, cause)
 
-    def grow(self, least: int = 0) -> None:
+    def before(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
+        """Writer a of some key comes before writer b; or several such."""
+        self._add(self.end(a), self.end(b) if self.shape.to_end else self.halves * b, kind, cause)
+
+    def _grow(self, least: int = 0) -> None:
         """Make room for twice as many edges."""
-        size = max(2 * len(self.source), least, 64)
-        for name in ("source", "target", "kind", "cause"):
-            column = np.empty(size, np.int32)
-            column[: self.count] = getattr(self, name)[: self.count]
-            setattr(self, name, column)
+        edges = np.empty((4, max(2 * len(self.edges.source), least, 64)), np.int32)
+        edges[:, : self.count] = [column[: self.count] for column in self.edges]
+        self.edges = Edges(*edges)
 
     def _time(self) -> None:
         """What returned before another was called, by way of moments: one for each call that has
@@ -118,95 +124,83 @@ class Events:
         ids = np.flatnonzero(seen.happened)
         over = np.searchsorted(seen.ret[done], seen.call[ids])  # returns before each call
         moments = np.flatnonzero(np.bincount(over, minlength=1)[1:]) + 1
-        base, half = self.halves * self.txns, self.halves - 1
+        base = self.halves * self.txns
         self.moments = len(moments)
         next_moment = np.searchsorted(moments, np.arange(len(done)), side="right")
         is_followed = next_moment < len(moments)
-        self._add(self.halves * done[is_followed] + half, base + next_moment[is_followed], TIME)
+        self._add(self.end(done[is_followed]), base + next_moment[is_followed], TIME)
         line = base + np.arange(len(moments))
         self._add(line[:-1], line[1:], TIME)
         late = over > 0
         self._add(base + np.searchsorted(moments, over[late]), self.halves * ids[late], TIME)
 
-    def forget_reads(self) -> None:
-        """Leave out who read whom."""
-        self.count -= int((self.observed.reads[2] >= 0).sum())
-
-    def see_at_once(self, how: str) -> None:
-        """Add the order of writers that follows from what each reader saw itself: `how` is "view"
-        (by the reads before) or "atomic" (by all reads, and by sessions and real time)."""
-        self.at_once = how
-        is_atomic = how == "atomic"
-        chain, place, _ = self._sessions.chains(self.order == STRONG, by_reads=False)
-        writers = _writers(self.observed, chain, place)
-        times = chain, place, self.observed.call, self.observed.ret
-        while True:
-            edges = self.source, self.target, self.kind, self.cause
-            self.count, ended = self.loop(precedence.at_once)(
-                int(is_atomic), int(is_atomic and self.order != PLAIN),
-                int(is_atomic and self.order == STRONG), times, self.versions, self.reads, writers,
-                edges, self.count,
-            )  # fmt: skip
-            if ended != FULL:
-                break
+    def see_at_once(self) -> None:
+        """Add the order of writers that follows from what each reader saw itself: by its reads
+        before, or with read atomic by all its reads, and by sessions and real time."""
+        seen, order = self.observed, self.level.order
+        is_atomic = self.level.isolation == level.ATOMIC
+        chain, place, _ = _chains(seen, order == STRONG, by_reads=False)
+        writers = _writers(seen, chain, place)
+        times = chain, place, seen.call, seen.ret[writers.txn]
+        while not self._extend(
+            precedence.at_once, is_atomic, is_atomic and order != PLAIN, order == STRONG, times,
+            seen.versions, self.reads, writers,
+        ):  # fmt: skip
             self.count = self.given
-            self.grow()
-        self.is_closed = ended == CLOSED
+
+    def _extend(self, kernel: Kernel, *arguments: Any) -> bool:
+        """Run a loop that adds edges. False where it ran out of room: then there is more."""
+        self.count, ended = self.loop(kernel)(*arguments, self.edges, self.count)
+        self.is_closed = ended == precedence.CLOSED
+        if ended == precedence.FULL:
+            self._grow()
+        return bool(ended != precedence.FULL)
 
     def order_known(self) -> None:
         """Add what lists tell: which writer came next, and which one overwrote what was read."""
         key, writer = self.observed.lines
-        txn, written = self.observed.writes
-        keys, end = self.observed.keys, self.halves - 1
-        is_next = (key[1:] == key[:-1]) & (writer[1:] != writer[:-1])
-        last = np.full(keys, -1)
+        keys = self.observed.keys
+        previous = np.where(np.diff(key, prepend=-1) == 0, np.roll(writer, 1), NOBODY)
+        is_next = (previous != writer) & (previous != NOBODY)
+        self.before(previous[is_next], writer[is_next], KNOWN, key[is_next])
+        last = np.full(keys, NOBODY)
         last[key] = writer
-        is_late = (last[written] >= 0) & ~np.isin(txn * keys + written, writer * keys + key)
-        a = np.append(writer[:-1][is_next], last[written[is_late]])
-        b = np.append(writer[1:][is_next], txn[is_late])
-        cause = np.append(key[1:][is_next], written[is_late])
-        self._add(self.halves * a + end, self.halves * b + end * self.shape.to_end, KNOWN, cause)
-        if ANTI in self.shape.rules and len(key):
+        txn, written = self.observed.writes
+        is_late = (last[written] != NOBODY) & ~np.isin(txn * keys + written, writer * keys + key)
+        self.before(last[written[is_late]], txn[is_late], KNOWN, written[is_late])
+        if ANTI in self.shape.rules:
             reader, read, origin = self.observed.reads
-            place = np.full(keys, -1)  # of the line of each key, before its first writer
-            place[key[::-1]] = np.arange(len(key))[::-1] - 1
-            seen = find(table(writer * keys + key, np.arange(len(key))), origin * keys + read)
-            follows = np.where(origin < 0, place[read], seen) + 1
-            is_there = (follows > 0) | ((origin < 0) & (last[read] >= 0))
-            is_there &= follows < len(key)
-            follows = np.where(is_there, follows, 0)
-            is_there &= (key[follows] == read) & (writer[follows] != reader)
-            rows = np.flatnonzero(is_there)
-            target = self.halves * writer[follows[rows]] + end
-            self._add(self.halves * reader[rows], target, ANTI, rows)
+            is_new = previous != writer
+            next_ = Table((previous * keys + key)[is_new], writer[is_new])[origin * keys + read]
+            rows = np.flatnonzero((next_ >= 0) & (next_ != reader))
+            self._add(self.halves * reader[rows], self.end(next_[rows]), ANTI, rows)
 
-    def before(self, a: int, b: int, kind: int, cause: int = -1) -> None:
-        """Writer a of some key comes before writer b."""
-        half = self.halves - 1
-        end = self.halves * b + (half if self.shape.to_end else 0)
-        self._add([self.halves * a + half], [end], kind, cause)
+    def linked(self, by: Column, values: Column) -> Any:
+        """Values of the edges, by their source or target: see precedence.linked."""
+        return self.loop(precedence.linked)(self.nodes, by, values, self.count)
 
     def sorted(self) -> tuple[Any, Any, Any, int]:
         """The edges by source, all events in an order that keeps them, and how many have one."""
-        first, after = self.loop(precedence.linked)(
-            self.nodes, self.source, self.target, self.count
-        )
+        first, after = self.linked(self.edges.source, self.edges.target)
         return first, after, *self.loop(precedence.in_order)(self.nodes, first, after)
 
-    def backwards(self) -> tuple[Any, Any]:
+    def backwards(self) -> Any:
         """The edges by target."""
-        pair: tuple[Any, Any] = self.loop(precedence.linked)(
-            self.nodes, self.target, self.source, self.count
-        )
-        return pair
+        return self.linked(self.edges.target, self.edges.source)
 
-    # Clocks: for each event and chain, what is known to come before and after.
+    # Clocks: for each event and chain, what is known to come before (`last`) and after (`next`).
+    # `later` and `sooner` mark the events whose clocks have changed since rules were applied.
+
+    later: Column
+    sooner: Column
+    last: Column
+    next: Column
 
     def infer(self, *, anew: bool = True) -> bool:
         """Add all edges that are forced, round by round; false where they make a cycle. Not `anew`:
         one edge was added since this was done last, and only what follows from it is looked at."""
         if not anew:
-            a, b = self.source[self.count - 1], self.target[self.count - 1]
+            a, b = self.edges.source[self.count - 1], self.edges.target[self.count - 1]
             self.last[b] = np.maximum(self.last[a], self.last[b])
             self.next[a] = np.minimum(self.next[a], self.next[b])
             self.later[b] = self.sooner[a] = 1
@@ -230,7 +224,7 @@ class Events:
         if count < self.nodes:
             return False
         if anew:
-            self.lay_chains(order)
+            self._lay_chains(order)
         self.loop(precedence.spread)(
             order, first, after, self.last, self.next, self.later, self.sooner
         )
@@ -239,34 +233,28 @@ class Events:
     def force(self, rule: int, seen: Any, marked: Any) -> bool:
         """Apply one rule to the premises at marked events; false where the last edge closes a
         cycle."""
-        while True:
-            edges = self.source, self.target, self.kind, self.cause
-            self.count, how = self.loop(precedence.infer)(
-                rule, self.halves, int(self.shape.to_end), self.observed.reads, self.writers,
-                (self.chain, self.place), seen, self.last, self.next, marked,
-                self.later, self.sooner, edges, self.count,
-            )  # fmt: skip
-            if how != FULL:
-                self.is_closed = how == CLOSED
-                return not self.is_closed
-            self.grow()
+        while not self._extend(
+            precedence.infer, rule, self.halves, self.shape.to_end, self.observed.reads,
+            self.writers, (self.chain, self.place), seen, self.last, self.next, marked, self.later,
+            self.sooner,
+        ):  # fmt: skip
+            pass
+        return not self.is_closed
 
-    def lay_chains(self, order: Any) -> None:
+    def _lay_chains(self, order: Any) -> None:
         """Put all events into chains, and begin their clocks: sessions, or where these do not count
         or are too many, whatever follows one from the other so far."""
-        chain, place, count = self._sessions.chains(self.order == STRONG)
-        if self.order == PLAIN or count > CHAINS:
+        chain, place, count = _chains(self.observed, self.level.order == STRONG)
+        if self.level.order == PLAIN or count > CHAINS:
             is_there = np.append(np.repeat(self.observed.happened, self.halves), self.moments * [0])
             there = order[is_there[order] > 0]
             covered = self.loop(precedence.cover)(there, self.txns, self.halves, *self.backwards())
-            self.is_covered = self.order == PLAIN or covered[2] < count
+            self.is_covered = self.level.order == PLAIN or covered[2] < count
             chain, place, count = covered if self.is_covered else (chain, place, count)
         self.writers = _writers(self.observed, chain, place)
         self.chain = np.append(np.repeat(chain, self.halves), np.full(self.moments, count))
-        self.chain = self.chain.astype(np.int32)
-        places = np.repeat(self.halves * place, self.halves)
-        places += np.tile(np.arange(self.halves, dtype=np.int32), self.txns)
-        self.place = np.append(places, np.arange(self.moments)).astype(np.int32)
+        places = self.halves * place[:, None] + np.arange(self.halves)
+        self.place = np.append(places, np.arange(self.moments))
         self.chains = max(count, 1) + (self.moments > 0)
         if self.nodes * self.chains > MOST:
             raise TooWide(
@@ -279,76 +267,37 @@ class Events:
         self.later, self.sooner = np.ones((2, self.nodes), np.uint8)
 
 
-class _Sessions:
-    """The transactions of each process, in order."""
+def _by_session(observed: Observed) -> Column:
+    """The transactions that happened, by process and in order."""
+    ids = np.flatnonzero(observed.happened)
+    return ids[np.lexsort((observed.call[ids], observed.process[ids]))]
 
-    def __init__(self, observed: Observed) -> None:
-        self._seen = observed
-        ids = np.flatnonzero(observed.happened)
-        ids = ids[np.lexsort((observed.call[ids], observed.process[ids]))]
-        returned = observed.ret[ids] != FOREVER
-        done, lost = ids[returned], ids[~returned]
-        process = observed.process
-        is_next = process[done[1:]] == process[done[:-1]]
-        # whoever never returned comes after those before it in its session, and before none
-        behind = np.cumsum(returned)[~returned] - 1
-        has_one = behind >= 0
-        has_one[has_one] = process[done[behind[has_one]]] == process[lost[has_one]]
-        ends = np.flatnonzero(~is_next) + 1
-        self._bounds = [0, *ends.tolist(), len(done)] if len(done) else [0]
-        self._done, self._lost = done, lost
-        self.next = (
-            np.append(done[:-1][is_next], done[behind[has_one]]),
-            np.append(done[1:][is_next], lost[has_one]),
-        )
 
-    def chains(self, by_time: bool, *, by_reads: bool = True) -> tuple[Column, Column, int]:
-        """The chain of each transaction, the place in it, and how many there are. With `by_time` a
-        session may go on the chain of one that was over before it began: that had returned, or with
-        `by_reads`, whose reader had. With read atomic one may see the reader and not what it read.
-        """
-        chain = np.zeros(len(self._seen.happened), np.int32)
-        place = np.zeros_like(chain)
-        reader, _, writer = self._seen.reads
-        over = self._seen.ret.copy()
-        if by_reads:
-            np.minimum.at(over, writer[writer >= 0], over[reader[writer >= 0]])
-        count = 0
-        free: list[tuple[int, int, int]] = []  # when the chain's last returned, chain, its length
-        for run in sorted(self._runs(), key=lambda run: int(self._seen.call[run[0]])):
-            begin, end = int(self._seen.call[run[0]]), int(over[run[-1]])
-            if by_time and free and free[0][0] < begin:
-                _, number, length = free[0]
-                heapreplace(free, (end, number, length + len(run)))
-            else:
-                number, length = count, 0
-                count += 1
-                heappush(free, (end, number, len(run)))
-            chain[run] = number
-            place[run] = length + np.arange(len(run))
-        return chain, place, max(count, 1)
-
-    def _runs(self) -> Iterator[Any]:
-        for begin, end in pairwise(self._bounds):
-            yield self._done[begin:end]
-        yield from self._lost.reshape(-1, 1)
+def _chains(seen: Observed, by_time: bool, *, by_reads: bool = True) -> tuple[Column, Column, int]:
+    """The chain of each transaction, the place in it, and how many there are. With `by_time` a
+    session may go on the chain of one that was over before it began: that had returned, or with
+    `by_reads`, whose reader had. With read atomic one may see the reader and not what it read."""
+    ids = _by_session(seen)
+    done, lost = ids[seen.ret[ids] != FOREVER], ids[seen.ret[ids] == FOREVER]
+    runs = [*np.split(done, np.flatnonzero(np.diff(seen.process[done])) + 1), *lost[:, None]]
+    reader, _, writer = seen.reads
+    over = seen.ret.copy()
+    if by_reads:
+        np.minimum.at(over, writer[writer >= 0], over[reader[writer >= 0]])
+    chain, place = np.zeros((2, len(seen.happened)), np.int32)
+    free: list[tuple[int, int, int]] = []  # when the chain's last returned, chain, its length
+    for run in sorted(filter(len, runs), key=lambda run: int(seen.call[run[0]])):
+        is_free = by_time and free and free[0][0] < seen.call[run[0]]
+        _, number, length = heappop(free) if is_free else (0, len(free), 0)
+        heappush(free, (int(over[run[-1]]), number, length + len(run)))
+        chain[run], place[run] = number, length + np.arange(len(run))
+    return chain, place, max(len(free), 1)
 
 
 def _writers(observed: Observed, chain: Column, place: Column) -> Writers:
     txn, key = observed.writes
     order = np.lexsort((place[txn], chain[txn], key))
     txn, key = txn[order], key[order]
-    own = chain[txn]
-    is_new = np.ones(len(txn), np.bool_)
-    is_new[1:] = (key[1:] != key[:-1]) | (own[1:] != own[:-1])
-    begin = np.flatnonzero(is_new)
+    begin = np.flatnonzero(np.diff(key, prepend=-1) | np.diff(chain[txn], prepend=-1))
     first_group = np.searchsorted(key[begin], np.arange(observed.keys + 1))
-    ends = np.append(begin, len(txn))
-    return Writers(
-        txn,
-        key,
-        place[txn],
-        first_group.astype(np.int32),
-        own[begin],
-        ends.astype(np.int32),
-    )
+    return Writers(txn, key, place[txn], first_group, chain[txn[begin]], np.append(begin, len(txn)))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import pairwise
+from math import inf
 from typing import Any
 
 import numpy as np
@@ -21,7 +22,6 @@ from weaklink.checker.transactions.proof import Proof, Step
 from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.harness import wording
 from weaklink.harness.clock import show
-from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL, TYPES
 
 MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
@@ -89,8 +89,8 @@ class Explanation:
     """Puts one thing that is wrong into words; transactions are T1, T2 and so on as they are
     mentioned."""
 
-    def __init__(self, history: History, parts: Parts) -> None:
-        self._history, self._parts = history, parts
+    def __init__(self, parts: Parts) -> None:
+        self._parts, self._call = parts, parts.operation
         self._named: dict[int, str] = {}
 
     def flaw(self, flaw: Flaw) -> Violation:
@@ -98,10 +98,10 @@ class Explanation:
         parts, read, other = self._parts, flaw.read, flaw.other
         reader, key = int(parts.txn[read]), int(parts.key[read])
         writer = int(parts.txn[other]) if other >= 0 else reader
-        value = _value(self._parts.told(read), *([flaw.at] if flaw.at >= 0 else []))
-        before = _value(self._parts.told(other)) if other >= 0 else ""
+        value = _value(parts.told(read), *([flaw.at] if flaw.at >= 0 else []))
+        before = _value(parts.told(other)) if other >= 0 else ""
         last = self._last(read, is_sound=flaw.name == "G1b")
-        element = _value(self._parts.told(read)[flaw.at] if flaw.at >= 0 else last)
+        element = _value(parts.told(read)[flaw.at] if flaw.at >= 0 else last)
         text = f"{self._name(reader)} read {self._key(key)} as {value}, "
         if parts.over_lists and flaw.name in WRITTEN:
             text += f"with {element}, "
@@ -115,25 +115,21 @@ class Explanation:
     def cycle(self, proof: Proof, level: Level) -> Violation:
         """Transactions each of which comes before the next, and the last before the first."""
         cycle = proof.plainest()
-        first = min(range(len(cycle)), key=lambda i: self._parts.call[cycle[i][0].source])
-        cycle = [*cycle[first:], *cycle[:first]]  # who was called first comes first
-        steps = [step for step, _ in cycle]
-        for step in steps[:MOST_TOLD]:
-            self._name(step.source)
-        clauses = [self._clause(step) for step in steps[:MOST_TOLD]]
-        if len(steps) > MOST_TOLD:
-            clauses.append(f"and so on over {len(steps)} transactions back to T1")
-        edges = [(step, self._label(step)) for step in steps[:MOST_TOLD]]
-        called, meaning = self._cycle_name(steps)
+        first = min(range(len(cycle)), key=lambda i: self._parts.call[cycle[i].source])
+        steps = [*cycle[first:], *cycle[:first]]  # who was called first comes first
         told = steps[:MOST_TOLD]
-        suspects = [step.source for step in told if step.kind == "rw"] or [s.source for s in told]
-        violation = self._violation(called, level, "; ".join(clauses), edges, suspects, meaning)
-        notes = [
-            self._reason(step, because)
-            for step, because in cycle[:MOST_TOLD]
-            if because and step.kind == "rw"
-        ]
-        return replace(violation, notes=notes)
+        for step in told:
+            self._name(step.source)
+        clauses, labels = zip(*map(self._say, told), strict=True)
+        text = "; ".join(clauses)
+        if len(steps) > MOST_TOLD:
+            text += f"; and so on over {len(steps)} transactions back to T1"
+        called, meaning = self._cycle_name(steps)
+        missed = [step for step in told if step.kind == "rw"]
+        edges = list(zip(told, labels, strict=True))
+        suspects = [step.source for step in missed or told]
+        violation = self._violation(called, level, text, edges, suspects, meaning)
+        return replace(violation, notes=[self._reason(step) for step in missed if step.because])
 
     def _cycle_name(self, steps: Sequence[Step]) -> tuple[str, str]:
         """What a cycle is called; and what it means, where its name does not say it well."""
@@ -154,23 +150,23 @@ class Explanation:
             return "G-single" + suffix, meaning.get(suffix, "") if len(steps) == 2 else ""
         if "wr" in kinds:
             return "G1c" + suffix, ""
-        is_lost = any(step.kind == "ww" and self._shown(step)[1] < 0 for step in steps)
+        is_lost = any(step.kind == "ww" and self._shown(step)[2] < 0 for step in steps)
         return "G0" + suffix, "a lost write" if is_lost else ""
 
-    def _reason(self, step: Step, because: Sequence[Step]) -> str:
+    def _reason(self, step: Step) -> str:
         """Why a value was overwritten by the target of a step, and not the other way round."""
         known = len(self._named)
         writer, target = self._name(step.writer), self._name(step.target)
         text = f"{writer} wrote {self._key(step.key)} before {target}: "
-        text += "; ".join(map(self._clause, because))
+        text += "; ".join(self._say(other)[0] for other in step.because)
         return text + self._who(known)
 
     def _who(self, known: int = 0) -> str:
         """Which transactions the names stand for, but for the first ones, which are known."""
         who = []
         for txn, named in list(self._named.items())[known:]:
-            op = self._history.ops[int(self._parts.at[txn])]
-            when = f" at {show(op.time)}" if self._history.timed else ""
+            op = self._call(txn).invoke
+            when = f" at {show(op.time)}" if self._parts.history.timed else ""
             who.append(f"{named} is process {op.process}{when}")
         return f" ({', '.join(who)})" if who else ""
 
@@ -194,97 +190,70 @@ class Explanation:
         rule = RULES[meaning or called.removesuffix(order)]
         title = meaning or rule.name + ORDERS.get(order, "")
         words = f"{called} ({title}), so not {broken.name}: {text}{self._who()}"
-        ids = {*self._named, *(txn for step, _ in steps for txn in (step.source, step.target))}
         marked = max(map(self._call, suspects), key=when_over)
-        others = [call for call in sorted(map(self._call, ids), key=when_over) if call != marked]
+        calls = sorted(map(self._call, self._named), key=when_over)
+        others = [call for call in calls if call != marked]
         return Violation(rule, words, marked, others, edges, kind=called)
 
-    def _clause(self, step: Step) -> str:
-        a, b, key = self._name(step.source), self._name(step.target), self._key(step.key)
-        over_lists = self._parts.over_lists
+    def _say(self, step: Step) -> tuple[str, str]:
+        """Why one comes before the other: in a sentence, and beside an arrow."""
+        a, b = self._name(step.source), self._name(step.target)
+        if step.kind == "session":
+            return f"{a} was done before {b} by the same process", ""
+        if step.kind == "time":
+            gap = self._call(step.target).invoke.time - self._call(step.source).end
+            when = f"{show(gap)} " if self._parts.history.timed else ""
+            return f"{a} had returned {when}before {b} was called", when.strip()
+        if step.kind == "ww":
+            return self._wrote_before(step, a, b), f"both wrote {self._shared(step)}"
+        key, over_lists = self._key(step.key), self._parts.over_lists
         if step.kind == "wr":
             value, element = self._read(step.target, step.key, step.source)
             which = f"with {a}'s {element}" if over_lists else f"which {a} wrote"
-            return f"{b} read {key} as {value}, {which}"
-        if step.kind == "rw":
-            value, _ = self._read(step.source, step.key, step.writer)
-            if not over_lists:
-                return f"{a} read {key} as {value} before {b} overwrote it"
-            return (
-                f"{a} read {key} as {value}, without {b}'s {self._wrote(step.target, step.key)[0]}"
-            )
-        if step.kind == "time":
-            return f"{a} had returned {self._gap(step)}before {b} was called"
-        if step.kind == "session":
-            return f"{a} was done before {b} by the same process"
-        if step.rule == "order":
-            _, element = self._read(step.reader, step.key, step.target)
-            reader = self._name(step.reader)
-            return (
-                f"{a} wrote {key} before {b}, as {reader} came after {a} and read {b}'s {element}"
-            )
-        if step.rule == "apart":
-            return f"{a} and {b} both wrote {key}, and {a} began before {b} was done"
+            return f"{b} read {key} as {value}, {which}", f"{key}: {element}"
+        value, _ = self._read(step.source, step.key, step.writer)
+        missed = self._wrote(step.target, step.key)[0]
+        how = f", without {b}'s {missed}" if over_lists else f" before {b} overwrote it"
+        return f"{a} read {key} as {value}{how}", f"{key} was still {value}"
+
+    def _wrote_before(self, step: Step, a: str, b: str) -> str:
+        """Why a wrote a key before b."""
         if step.rule in ("guess", "refuted"):
             text = f"{a} wrote {self._shared(step)} before {b}"
             inner = step.refuted.plainest() if step.refuted else []
-            reasons = [self._clause(other) for other, _ in inner if other.rule != "guess"]
+            reasons = [self._say(other)[0] for other in inner if other.rule != "guess"]
             return f"{text}, as {' and '.join(reasons)}" if reasons else text
-        return self._in_list(step)
-
-    def _in_list(self, step: Step) -> str:
-        """One appended before another, as a list shows."""
-        read, then = self._shown(step)
-        line = self._others(read)
-        wrote = {name_of(element) for element in self._wrote(step.source, step.key)}
-        first = next(i for i, element in enumerate(line) if name_of(element) in wrote)
-        text = f"{self._name(step.source)} appended {_value(line[first])} to {self._key(step.key)} "
-        text += f"before {self._name(step.target)}"
-        reader = self._name(int(self._parts.txn[read]))
+        key = self._key(step.key)
+        if step.rule == "apart":
+            return f"{a} and {b} both wrote {key}, and {a} began before {b} was done"
+        if step.rule == "order":
+            _, value = self._read(step.reader, step.key, step.target)
+            reader = self._name(step.reader)
+            return f"{a} wrote {key} before {b}, as {reader} came after {a} and read {b}'s {value}"
+        read, first, then = self._shown(step)
+        line, reader = self._others(read), self._name(int(self._parts.txn[read]))
+        seen = _value(line[first])
+        text = f"{a} appended {seen} to {key} before {b}"
         if then < 0:
             late = _value(self._wrote(step.target, step.key)[-1])
-            seen = _value(line[first])
             return f"{text} appended {late}, as {reader} read {seen} and nobody read {late}"
         return f"{text} did {_value(line[then])}, as {reader} read {_value(line, first, then)}"
 
-    def _shown(self, step: Step) -> tuple[int, int]:
-        """The first read that shows two writers in this order, and where it has the second one; -1
-        where no read has it."""
+    def _shown(self, step: Step) -> tuple[int, int, int]:
+        """The first read that shows two writers in this order, and where it has each. If no read
+        has the second, the last read with the first, and -1 for the second."""
         parts, key = self._parts, step.key
         a, b = (set(map(name_of, self._wrote(txn, key))) for txn in (step.source, step.target))
         reads = np.flatnonzero((parts.key == key) & ~parts.is_write)
-        reads = reads[np.argsort(parts.ret[parts.txn[reads]], kind="stable")]
-        with_first = -1
-        for read in reads.tolist():
+        shown = -1, -1, -1
+        for read in reads[np.argsort(parts.ret[parts.txn[reads]], kind="stable")].tolist():
             line = [name_of(element) for element in self._others(read)]
             first = next((i for i, element in enumerate(line) if element in a), -1)
             if first >= 0:
-                with_first = read
-                for i in range(first, len(line)):
-                    if line[i] in b:
-                        return read, i
-        return with_first, -1
-
-    def _label(self, step: Step) -> str:
-        """Why one comes before the other, beside an arrow."""
-        if step.kind == "time":
-            return self._gap(step).strip()
-        if step.kind == "session":
-            return ""
-        if step.kind == "ww":
-            return f"both wrote {self._shared(step)}"
-        key = self._key(step.key)
-        if step.kind == "wr":
-            return f"{key}: {self._read(step.target, step.key, step.source)[1]}"
-        return f"{key} was still {self._read(step.source, step.key, step.writer)[0]}"
-
-    def _gap(self, step: Step) -> str:
-        """How long after a transaction another one was called."""
-        if not self._history.timed:
-            return ""
-        ops, parts = self._history.ops, self._parts
-        gap = ops[int(parts.at[step.target])].time - ops[int(parts.done[step.source])].time
-        return f"{show(gap)} "
+                shown = read, first, next((i for i in range(first, len(line)) if line[i] in b), -1)
+                if shown[2] >= 0:
+                    break
+        return shown
 
     # what was done to a key
 
@@ -314,20 +283,15 @@ class Explanation:
 
     def _others(self, read: int) -> Sequence[Any]:
         """A list without what its reader had appended itself."""
-        parts, value = self._parts, self._parts.told(read) or ()
-        before = range(parts.of(int(parts.txn[read])).start, read)
-        own = [
-            name_of(parts.told(i))
-            for i in before
-            if parts.is_write[i] and parts.key[i] == parts.key[read]
-        ]
-        return [element for element in value if name_of(element) not in own] if own else value
-
-    def _wrote(self, txn: int, key: int) -> list[Any]:
         parts = self._parts
-        return [
-            self._parts.told(i) for i in parts.of(txn) if parts.is_write[i] and parts.key[i] == key
-        ]
+        own = set(map(name_of, self._wrote(parts.txn[read], parts.key[read], read)))
+        return [element for element in parts.told(read) or () if name_of(element) not in own]
+
+    def _wrote(self, txn: int, key: int, before: float = inf) -> list[Any]:
+        """The values that a transaction wrote to a key, `before` some part."""
+        parts = self._parts
+        writes = [i for i in parts.of(txn) if parts.is_write[i] and parts.key[i] == key]
+        return [parts.told(i) for i in writes if i < before]
 
     def _shared(self, step: Step) -> str:
         """A key that both transactions wrote."""
@@ -343,10 +307,6 @@ class Explanation:
 
     def _name(self, txn: int) -> str:
         return self._named.setdefault(txn, f"T{len(self._named) + 1}")
-
-    def _call(self, txn: int) -> Call:
-        ops, done = self._history.ops, int(self._parts.done[txn])
-        return Call(ops[int(self._parts.at[txn])], ops[done] if done >= 0 else None)
 
 
 def _value(value: Any, *places: int) -> str:

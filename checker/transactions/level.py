@@ -25,6 +25,8 @@ Biswas and Enea, OOPSLA 2019, whose "read committed" is monotonic atomic view he
 
 from __future__ import annotations
 
+from functools import cache
+
 from msgspec import Struct
 
 from weaklink.harness.error import nearest
@@ -125,6 +127,7 @@ def level(name: str) -> Level:
     raise ValueError(f"unknown level {name!r}: {nearest(name, known)}")
 
 
+@cache
 def implied(level: Level) -> tuple[Level, ...]:
     """The levels that hold where this one does, itself first.
 

@@ -7,7 +7,7 @@ what was read in place of the nulls.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain, count
 from typing import Any
 
@@ -21,7 +21,7 @@ from weaklink.harness import wording
 from weaklink.harness.coded import ABSENT, MOST, NULL
 from weaklink.harness.columns import HistoryColumns
 from weaklink.harness.gc_paused import gc_paused
-from weaklink.harness.history import History
+from weaklink.harness.history import Call, History
 from weaklink.harness.op import FAIL, INFO, INVOKE, OK, TYPES
 
 TXN = "txn"
@@ -36,28 +36,30 @@ _PLAIN = frozenset({int, str, type(None)})
 
 
 class Parts(Struct, frozen=True):
-    """Transactions by number, as columns, and their parts one after the other.
+    """The transactions of a history by number, as columns, and their parts one after the other.
 
     Of each transaction: `at` and `done`, the places of its lines in the history's ops (`done` -1
     where there is none), its `process`, its `outcome` as a place in TYPES, and when it was: a was
     over before b in real time exactly if ret[a] < call[b]. What may yet happen returns FOREVER.
 
-    Of each part, as answered where the transaction came out ok, else as asked: its transaction
-    (`txn`), the number of its key (one of `names`), whether it is a write, and the number of its
-    value, below `values`, 0 being null. Where keys hold lists (`over_lists`) a read has the place
-    of its first element among all `elements`, which are such numbers, and how many it has (`size`).
-    `told` gives the value at such a place as it stands in the history. `first` has
-    what each key holds at first, where that is not null: then number 0 stands for it. If
-    `is_lenient`, a list is also judged without the elements at its end that nobody else committed.
+    Of each part, as answered where the transaction came out ok, else as asked: its `place` in that
+    line, whether it is a read that is judged (`is_read`), its transaction (`txn`), the number of
+    its key (one of `names`), whether it is a write, and the number of its value, below `values`, 0
+    being null. Where keys hold lists (`over_lists`) a read has the place of its first element among
+    all `elements`, which are such numbers, and how many it has (`size`). `first` has what each key
+    holds at first, where that is not null: then number 0 stands for it. If `is_lenient`, a list is
+    also judged without the elements at its end that nobody else committed.
     """
 
+    history: History
     at: Column
     done: Column
     process: Column
     outcome: Column
     call: Column
     ret: Column
-    told: Callable[[int], Any]
+    place: Column
+    is_read: Column
     txn: Column
     key: Column
     is_write: Column
@@ -75,58 +77,67 @@ class Parts(Struct, frozen=True):
 
     def of(self, txn: int) -> range:
         """The places of a transaction's parts."""
-        first, end = np.searchsorted(self.txn, [txn, txn + 1]).tolist()
-        return range(first, end)
+        return range(*np.searchsorted(self.txn, [txn, txn + 1]).tolist())
+
+    def operation(self, txn: int) -> Call:
+        """A transaction as it stands in the history."""
+        ops, done = self.history.ops, int(self.done[txn])
+        return Call(ops[int(self.at[txn])], ops[done] if done >= 0 else None)
+
+    def told(self, part: int) -> Any:
+        """The value of a part as it stands in the history."""
+        txn = self.txn[part]
+        lines = self.done if TYPES[self.outcome[txn]] == OK else self.at
+        return self.history.ops[int(lines[txn])].value[self.place[part]][2]
+
+    def without(self, reads: Sequence[int]) -> Parts:
+        """The same, but these reads are not judged."""
+        is_read = self.is_read.copy()
+        is_read[list(reads)] = False
+        return replace(self, is_read=is_read)
 
 
 def parts(history: History) -> Parts:
     """The transactions of a history, in the order of their lines. Raises Unfit for an operation
     that is none, or an answer to something else than was asked."""
     columns = history.columns
-    at = np.array(history.invoked, np.int64) if columns is None else columns.invoked()
-    partner = np.array(history.partner, np.int64) if columns is None else columns.partner
+    if columns is None:
+        at, partner = np.array(history.invoked, np.int64), np.array(history.partner, np.int64)
+        process = np.array([history.ops[i].process for i in history.invoked], np.int64)
+    else:
+        at, partner = columns.invoked(), columns.partner
+        process = columns.process[at]
     done = partner[at]
     ranks = np.empty(len(partner), np.int64)  # calls before returns of the same time
     order = np.lexsort((history.type_code != TYPES.index(INVOKE), history.time))
     ranks[order] = np.arange(len(order))
     outcome = np.where(done >= 0, history.type_code[done], TYPES.index(INFO))
     ret = np.where(outcome != TYPES.index(INFO), ranks[done], FOREVER)
-    told = np.where(outcome == TYPES.index(OK), done, at)  # the line that says most
+    is_ok = outcome == TYPES.index(OK)
+    told = np.where(is_ok, done, at)  # the line that says most
     with gc_paused():
-        rest: Any = _of_columns(columns, at, told) if columns is not None else None
-        rest = rest or _of_ops(history, at, told)
-        if columns is None:
-            process = np.array([history.ops[i].process for i in at.tolist()], np.int64)
-        else:
-            process = columns.process[at]
-    first = np.searchsorted(rest[0], np.arange(len(at)))
-
-    def value(part: int) -> Any:
-        txn = int(rest[0][part])
-        return history.ops[int(told[txn])].value[part - int(first[txn])][2]
-
-    return Parts(at, done, process, outcome, ranks[at], ret, value, *rest)
+        rest = (columns and _of_columns(columns, at, told)) or _of_ops(history, at, told)
+    txn, _, is_write, *_ = rest
+    is_read = is_ok[txn] & ~is_write
+    return Parts(history, at, done, process, outcome, ranks[at], ret, places(txn), is_read, *rest)
 
 
-def key_by_key(whole: Parts) -> tuple[Parts, Column]:
-    """What each transaction did to one key, as a transaction by itself, and where each part was
-    before. These are strict serializable exactly if each key is linearizable (Herlihy and Wing
-    1990, locality)."""
+def key_by_key(whole: Parts) -> Parts:
+    """What each transaction did to one key, as a transaction by itself. These are strict
+    serializable exactly if each key is linearizable (Herlihy and Wing 1990, locality)."""
     keys = len(whole.names)
     order = np.lexsort((whole.key, whole.txn))
     pairs, txn = np.unique((whole.txn * keys + whole.key)[order], return_inverse=True)
     process = np.unique(whole.process, return_inverse=True)[1][pairs // keys] * keys + pairs % keys
     of_txns = ("at", "done", "outcome", "call", "ret")
-    of_parts = ("key", "is_write", "value", "size")
-    apart = replace(
+    of_parts = ("place", "is_read", "key", "is_write", "value", "size")
+    return replace(
         whole,
         txn=txn,
         process=process,  # one for each key: the parts of a transaction have no order
-        told=lambda part: whole.told(int(order[part])),
         **{name: getattr(whole, name)[pairs // keys] for name in of_txns},
         **{name: getattr(whole, name)[order] for name in of_parts},
     )
-    return apart, order
 
 
 def starting(asked: Parts, initial: Any) -> tuple[Parts, dict[int, int]]:
@@ -155,9 +166,14 @@ def starting(asked: Parts, initial: Any) -> tuple[Parts, dict[int, int]]:
         others = [other for other in writes if other != txn[i]]
         is_first = all(asked.ret[txn[i]] < asked.call[other] for other in others)
         value[i], otherwise = (0, value[i]) if is_first else (value[i], 0)
-        if others and TYPES[asked.outcome[txn[i]]] == OK:
+        if others and asked.is_read[i]:
             doubtful[i] = int(otherwise)
     return replace(asked, value=value, values=asked.values + 1, first=first), doubtful
+
+
+def places(group: Column) -> Column:
+    """The place of each row in its group. Groups are sorted."""
+    return np.arange(len(group)) - np.searchsorted(group, group)
 
 
 def _of_columns(columns: HistoryColumns, at: Column, told: Column) -> tuple[Any, ...] | None:
@@ -173,10 +189,9 @@ def _of_columns(columns: HistoryColumns, at: Column, told: Column) -> tuple[Any,
     first = np.searchsorted(parts.line, np.arange(len(columns) + 1))
     counts = np.diff(first)
     txn = np.repeat(np.arange(len(at)), counts[told])
-    within = np.arange(len(txn)) - np.repeat(np.cumsum(counts[told]) - counts[told], counts[told])
     if (counts[told] != counts[at]).any() or not counts[at].all():
         return None
-    asked, rows = (first[lines][txn] + within for lines in (at, told))
+    asked, rows = first[np.stack((at, told))][:, txn] + places(txn)
     f = parts.f[rows]
     is_write = np.array(parts.fs)[f] != READ
     is_list, value = parts.size[rows] >= 0, parts.value[rows]
@@ -190,15 +205,14 @@ def _of_columns(columns: HistoryColumns, at: Column, told: Column) -> tuple[Any,
     if not is_right.all() or not {*parts.fs} <= {READ, APPEND if over_lists else WRITE}:
         return None
     names, key = np.unique(parts.key[rows], return_inverse=True)
-    is_value = ~is_list & (value != NULL)
-    numbers = np.concatenate([value[is_value], parts.elements])
-    low, high = int(numbers.min(initial=0)), int(numbers.max(initial=0))
-    values = high - low + 2
+    numbers = np.concatenate([value[~is_list & (value != NULL)], parts.elements])
+    null = int(numbers.min(initial=0)) - 1
+    values = int(numbers.max(initial=0)) - null + 1
     if values * len(names) > MOST:
         return None
-    value = np.where(is_list, value, np.where(is_value, value - low + 1, 0))
+    value = np.where(is_list, value, np.where(value != NULL, value - null, 0))
     size = np.where(is_list, parts.size[rows], 0)
-    elements = parts.elements - low + 1
+    elements = parts.elements - null
     return txn, key, is_write, value, size, elements, values, names.tolist(), over_lists
 
 
@@ -218,33 +232,21 @@ def _of_ops(history: History, at: Column, told: Column) -> tuple[Any, ...]:
         lists = [cell or () for cell in lists]
         size[:] = list(map(len, lists))
         cells = tuple(cell if f != READ else None for f, cell in zip(fs, cells, strict=True))
-    tags = comparable([None, *cells, *chain.from_iterable(lists)])
-    _, value, elements = np.split(numbered(tags), [1, 1 + len(cells)])
+    numbers = _numbered([None, *cells, *chain.from_iterable(lists)])
+    _, value, elements = np.split(numbers, [1, 1 + len(cells)])
     if over_lists:
         value = np.where(is_write, value, np.cumsum(size) - size)
-    names = comparable(keys)
-    return (
-        np.repeat(np.arange(len(at)), list(map(len, answers))),
-        numbered(names),
-        is_write,
-        value,
-        size,
-        elements,
-        len(tags),
-        tuple(dict(zip(names, keys, strict=True)).values()),
-        over_lists,
-    )
+    txn = np.repeat(np.arange(len(at)), list(map(len, answers)))
+    key = _numbered(keys)
+    names = tuple(dict(zip(key.tolist(), keys, strict=True)).values())
+    return txn, key, is_write, value, size, elements, len(numbers), names, over_lists
 
 
-def comparable(values: Sequence[Any]) -> Sequence[Hashable]:
-    """Turn values into things that are equal only where the values are: true is not 1."""
-    return values if _PLAIN.issuperset(map(type, values)) else [name_of(value) for value in values]
-
-
-def numbered(values: Sequence[Hashable]) -> Column:
-    """A number for each value, the same for the same ones, from 0 as they come."""
-    numbers = dict(zip(dict.fromkeys(values), count(), strict=False))
-    return np.fromiter(map(numbers.__getitem__, values), np.int64, len(values))
+def _numbered(values: Sequence[Any]) -> Column:
+    """A number for each value, from 0 as they come. Equal values have the same; true is not 1."""
+    tags = values if _PLAIN.issuperset(map(type, values)) else list(map(name_of, values))
+    numbers = dict(zip(dict.fromkeys(tags), count(), strict=False))
+    return np.fromiter(map(numbers.__getitem__, tags), np.int64, len(tags))
 
 
 def _validate(history: History, over: str) -> None:

@@ -1,8 +1,7 @@
 """The inner loops of the transaction checker: sorting, inferring and scheduling events.
 
-An event is a number; so is a chain, a sequence of events each of which precedes the next. Edges are
-columns, `source` before `target`, of which the first `count` are in use. Each loop is a kernel: it
-is compiled for long histories (checker/compiled.py).
+An event is a number; so is a chain, a sequence of events each of which precedes the next. Each loop
+is a kernel: it is compiled for long histories (checker/compiled.py).
 
 Source of the clocks: Mattern 1989, Virtual time and global states of distributed systems; of rule
 ORDER: Biswas and Enea, On the complexity of checking transactional consistency, OOPSLA 2019.
@@ -41,6 +40,33 @@ class Versions(NamedTuple):
     key: Any
     first_reader: Any
     reader: Any
+
+
+class Edges(NamedTuple):
+    """`source` comes before `target`. `cause` is what an edge of that `kind` rests on: the row of a
+    read, a key, or a refuted guess. Only the first so many are in use."""
+
+    source: Any
+    target: Any
+    kind: Any
+    cause: Any
+
+
+def _add(edges: Any, count: int, source: int, target: int, kind: int, cause: int) -> int:
+    edges.source[count], edges.target[count] = source, target
+    edges.kind[count], edges.cause[count] = kind, cause
+    return count + 1
+
+
+def _beyond(column: Any, low: int, high: int, limit: int) -> int:
+    """The first place from `low` to `high` at which a sorted column is above the limit."""
+    while low < high:
+        middle = (low + high) // 2
+        if column[middle] <= limit:
+            low = middle + 1
+        else:
+            high = middle
+    return low
 
 
 def linked(nodes: int, source: Any, value: Any, count: int) -> tuple[Any, Any]:
@@ -177,7 +203,6 @@ def infer(
     (FULL), or the last edge closes a cycle (CLOSED)."""
     reader, key, origin = reads
     event_chain, event_place = position
-    source, target, kind, cause = edges
     width = last.shape[1]
     half = halves - 1
     rows = len(writers.txn) if rule == APART else len(reader)
@@ -196,53 +221,30 @@ def infer(
         for g in range(writers.first_group[x], writers.first_group[x + 1]):
             c = writers.chain[g]
             begin, end = writers.begin[g], writers.begin[g + 1]
-            # how many writers of the chain are at most at `limit`, by their starts or ends
-            offset = half
-            if rule == ORDER:
-                limit = seen[event, c]
-            elif rule == APART:
-                limit = seen[event, c]
-                offset = 0
-            else:
-                limit = next_[event, c] - 1 if t1 >= 0 else -1
-                offset = half if to_end else 0
-            low, high = begin, end
-            while low < high:
-                middle = (low + high) // 2
-                if halves * writers.place[middle] + offset <= limit:
-                    low = middle + 1
-                else:
-                    high = middle
-            is_closed = False
-            if rule == ANTI:
-                if low < end and writers.txn[low] == t1:
-                    low += 1
-                if low >= end or writers.txn[low] == r:
+            if rule == ANTI:  # the first writer of the chain that is after W1
+                limit = next_[event, c] - 1 - (half if to_end else 0) if t1 >= 0 else -1
+                j = _beyond(writers.place, begin, end, limit // halves)
+                if j < end and writers.txn[j] == t1:
+                    j += 1
+                if j == end or writers.txn[j] == r:
                     continue
-                a, b = halves * r, halves * writers.txn[low] + half
-            else:
-                low -= 1
-                if low >= begin and writers.txn[low] == r:
-                    low -= 1
-                if low < begin or writers.txn[low] == t1:
+                a, b = halves * r, halves * writers.txn[j] + half
+            else:  # the last one that had ended, or with APART started
+                limit = seen[event, c] - (half if rule == ORDER else 0)
+                j = _beyond(writers.place, begin, end, limit // halves) - 1
+                if j >= begin and writers.txn[j] == r:
+                    j -= 1
+                if j < begin or writers.txn[j] == t1:
                     continue
-                t2 = writers.txn[low]
-                a = halves * t2 + half
-                if t1 < 0:  # R saw the first value: it is before every writer, yet after this one
-                    a, b = halves * r, a
-                    is_closed = True
-                else:
-                    b = halves * t1 + (half if to_end else 0)
-            if not is_closed and last[b, event_chain[a]] >= event_place[a]:
+                a, b = halves * writers.txn[j] + half, halves * t1 + (half if to_end else 0)
+            if b >= 0 and last[b, event_chain[a]] >= event_place[a]:
                 continue
-            if count == len(source):
+            if count == len(edges.source):
                 return count, FULL
-            source[count], target[count] = a, b
-            kind[count], cause[count] = rule, x if rule == APART else i
-            if is_closed:
-                kind[count] = ANTI
-            count += 1
-            if is_closed or last[a, event_chain[b]] >= event_place[b]:
+            if b < 0:  # R saw the first value: it is before every writer, yet after this one
+                return _add(edges, count, halves * r, a, ANTI, i), CLOSED
+            count = _add(edges, count, a, b, rule, x if rule == APART else i)
+            if last[a, event_chain[b]] >= event_place[b]:
                 return count, CLOSED
             for d in range(width):
                 last[b, d] = max(last[b, d], last[a, d])
@@ -468,86 +470,51 @@ def at_once(
     too: by any of its reads or, where asked, since W2 came earlier in its session or had returned
     before it was called (`is_atomic`: read atomic), or only by a read that it made before
     (monotonic atomic view). Kinds and causes are those of ORDER. Returns as `infer` does."""
-    chain, place, call, ret = times
+    chain, place, call, returned = times  # the last by the rows of `writers`
     first_read, read_key, origin = reads
-    source, target, kind, cause = edges
     for r in range(len(first_read) - 1):
         for i in range(first_read[r], first_read[r + 1]):
             x, t1 = read_key[i], origin[i]
             others = (first_read[r + 1] if is_atomic else i) - first_read[r]
             groups = writers.first_group[x + 1] - writers.first_group[x]
-            for j in range(others + (groups if by_session or by_time else 0)):
+            for j in range(others + (groups if by_session else 0)):
                 if j < others:
                     t2 = origin[first_read[r] + j]
-                    if t2 < 0 or t2 == t1 or t2 == r:
+                    if t2 < 0 or t2 == t1:
                         continue
-                    low, high = versions.first_write[t2], versions.first_write[t2 + 1]
-                    while low < high:
-                        middle = (low + high) // 2
-                        if versions.key[middle] < x:
-                            low = middle + 1
-                        else:
-                            high = middle
-                    if low == versions.first_write[t2 + 1] or versions.key[low] != x:
+                    begin, end = versions.first_write[t2], versions.first_write[t2 + 1]
+                    w = _beyond(versions.key, begin, end, x) - 1
+                    if w < begin or versions.key[w] != x:
                         continue
                 else:
                     g = writers.first_group[x] + j - others
-                    is_own = writers.chain[g] == chain[r]
-                    if not (is_own or by_time):
+                    begin, end, w = writers.begin[g], writers.begin[g + 1], -1
+                    if writers.chain[g] == chain[r]:
+                        w = _beyond(writers.place, begin, end, place[r] - 1) - 1
+                    elif by_time:
+                        w = _beyond(returned, begin, end, call[r] - 1) - 1
+                    if w < begin or writers.txn[w] == t1:
                         continue
-                    low, high = writers.begin[g], writers.begin[g + 1]
-                    while low < high:
-                        middle = (low + high) // 2
-                        t2 = writers.txn[middle]
-                        if place[t2] < place[r] if is_own else ret[t2] < call[r]:
-                            low = middle + 1
-                        else:
-                            high = middle
-                    if low == writers.begin[g]:
-                        continue
-                    t2 = writers.txn[low - 1]
-                    if t2 == t1:
-                        continue
-                if count == len(source):
+                    t2 = writers.txn[w]
+                if count == len(edges.source):
                     return count, FULL
-                source[count], target[count], kind[count], cause[count] = t2, t1, ORDER, i
                 if t1 < 0:
-                    source[count], target[count], kind[count] = r, t2, ANTI
-                    return count + 1, CLOSED
-                count += 1
+                    return _add(edges, count, r, t2, ANTI, i), CLOSED
+                count = _add(edges, count, t2, t1, ORDER, i)
     return count, DONE
 
 
-def path(nodes: int, first: Any, after: Any, target: Any, start: int, end: int, limit: int) -> Any:
-    """The edges of a shortest path from one event to another, of the edges before number `limit`;
-    `after` has the numbers of those that leave each event. Empty where there is none."""
-    by = np.full(nodes, -1, np.int32)
-    came = np.full(nodes, -1, np.int32)
-    queue = np.empty(nodes, np.int32)
-    queue[0] = start
-    size = 1
+def reach(first: Any, leaving: Any, target: Any, start: int, end: int, limit: int) -> Any:
+    """Go breadth first from one event until another is reached, by the edges before number `limit`.
+    `leaving` has the numbers of those that leave each event. By which edge each was reached."""
+    by = np.full(len(first), -1, np.int32)
+    queue = [start]
     i = 0
-    while i < size and by[end] < 0:
+    while i < len(queue) and by[end] < 0:
         v = queue[i]
         i += 1
-        for j in range(first[v], first[v + 1]):
-            e = after[j]
-            if e >= limit:
-                break
-            w = target[e]
-            if by[w] < 0 and w != start:
-                by[w] = e
-                came[w] = v
-                queue[size] = w
-                size += 1
-    length = 0
-    v = end
-    while v != start and by[v] >= 0:
-        length += 1
-        v = came[v]
-    edges = np.empty(length if v == start else 0, np.int32)
-    v = end
-    for j in range(len(edges) - 1, -1, -1):
-        edges[j] = by[v]
-        v = came[v]
-    return edges
+        for e in leaving[first[v] : first[v + 1]]:
+            if e < limit and by[target[e]] < 0 and target[e] != start:
+                by[target[e]] = e
+                queue.append(int(target[e]))
+    return by

@@ -9,38 +9,27 @@ proof that it leads to a cycle is the reason for the other one.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 import numpy as np
 from msgspec import Struct
-from msgspec.structs import replace
 
-from weaklink.checker.transactions import precedence
-from weaklink.checker.transactions.events import (
-    GUESS,
-    INSIDE,
-    KNOWN,
-    READ,
-    REFUTED,
-    SESSION,
-    TIME,
-    Events,
-)
+from weaklink.checker.transactions import events as graph, precedence
+from weaklink.checker.transactions.events import AT_ONCE, INSIDE, READ, SESSION, TIME, Events
+from weaklink.checker.transactions.level import ATOMIC
 from weaklink.checker.transactions.observed import NOBODY
 from weaklink.checker.transactions.precedence import ANTI, APART, ORDER
 
-KINDS = {
-    ORDER: "ww",
-    ANTI: "rw",
-    APART: "ww",
-    READ: "wr",
-    KNOWN: "ww",
-    SESSION: "session",
-    TIME: "time",
-    GUESS: "ww",
-    REFUTED: "ww",
+STEPS = {  # the kind and the rule of a step, by the kind of its edge
+    READ: ("wr", ""),
+    SESSION: ("session", ""),
+    TIME: ("time", ""),
+    graph.KNOWN: ("ww", ""),
+    ORDER: ("ww", "order"),
+    ANTI: ("rw", "overwritten"),
+    APART: ("ww", "apart"),
+    graph.GUESS: ("ww", "guess"),
+    graph.REFUTED: ("ww", "refuted"),
 }
-RULES = {ORDER: "order", ANTI: "overwritten", APART: "apart", GUESS: "guess", REFUTED: "refuted"}
 
 
 class Step(Struct, frozen=True):
@@ -58,7 +47,7 @@ class Step(Struct, frozen=True):
     guess        tried, within a proof that refutes it.
     refuted      the other order of these writers leads to the cycle of `refuted`.
 
-    `because` are places in the proof's steps, all before this one's."""
+    Transactions have the numbers that they have in the whole history."""
 
     source: int
     target: int
@@ -67,14 +56,15 @@ class Step(Struct, frozen=True):
     key: int = -1
     reader: int = -1
     writer: int = NOBODY
-    because: tuple[int, ...] = ()
+    because: tuple[Step, ...] = ()
     refuted: Proof | None = None
 
 
 class Proof(Struct, frozen=True):
-    """A cycle, as places in `steps`: each leads to where the next one begins."""
+    """A cycle, each step of which leads to where the next one begins. `steps` has these and all
+    that they follow from, each after its reasons."""
 
-    cycle: tuple[int, ...]
+    cycle: tuple[Step, ...]
     steps: tuple[Step, ...]
 
     def guesses(self) -> set[tuple[int, int]]:
@@ -100,40 +90,19 @@ class Proof(Struct, frozen=True):
         ids = {txn for s in steps for txn in (s.source, s.target, s.reader, s.writer)}
         return ids - {NOBODY}
 
-    def renumbered(self, txns: Sequence[int]) -> Proof:
-        """Call transaction i by the number txns[i]."""
-        name = [*txns, NOBODY]  # the last one is number -1
-        steps = [
-            replace(
-                step,
-                source=name[step.source],
-                target=name[step.target],
-                reader=name[step.reader],
-                writer=name[step.writer],
-                refuted=step.refuted and step.refuted.renumbered(txns),
-            )
-            for step in self.steps
-        ]
-        return Proof(self.cycle, tuple(steps))
-
-    def plainest(self) -> list[tuple[Step, tuple[Step, ...]]]:
-        """The cycle, each step with those that it follows from.
+    def plainest(self) -> Sequence[Step]:
+        """The cycle as it is told.
 
         Where `order` says that W2 comes before W1, the rest of the cycle leads from W1 to W2. So
         the reader of W1's value read it before W2 overwrote it, and yet comes after W2: told so the
         cycle is shorter, and has the name that people know."""
-        cycle = [(self.steps[i], self._because(self.steps[i])) for i in self.cycle]
-        while inferred := [step for step, _ in cycle if step.rule == "order"]:
+        cycle = self.cycle
+        while inferred := [step for step in cycle if step.rule == "order"]:
             step = max(inferred, key=self.steps.index)
-            rest = tuple(other for other, _ in cycle if other is not step)
+            rest = tuple(other for other in cycle if other is not step)
             names = step.key, step.reader, step.target
-            reads = Step(step.reader, step.source, "rw", "overwritten", *names)
-            because = self._because(step)
-            cycle = [(reads, rest), *((other, self._because(other)) for other in because)]
+            cycle = (Step(step.reader, step.source, *STEPS[ANTI], *names, rest), *step.because)
         return cycle
-
-    def _because(self, step: Step) -> tuple[Step, ...]:
-        return tuple(self.steps[i] for i in step.because)
 
 
 def prove(events: Events, refuted: Sequence[Proof] = ()) -> Proof:
@@ -142,148 +111,117 @@ def prove(events: Events, refuted: Sequence[Proof] = ()) -> Proof:
 
 
 class _Prover:
-    """Looks for the paths that edges follow from. A step is named by its edge, or as (source,
-    target, kind, row of the read) where it stands for a path of given edges."""
+    """Looks for the paths that edges follow from, and makes steps of them."""
 
     def __init__(self, events: Events, refuted: Sequence[Proof]) -> None:
-        self._events = events
-        self._refuted = refuted
-        ids = _ids(events)
-        self._first, self._after = events.loop(precedence.linked)(
-            events.nodes, events.source, ids, events.count
-        )
-        self._because: dict[Any, list[Any]] = {}
+        self._events, self._refuted = events, refuted
+        self._ids = np.arange(events.count, dtype=np.int32)
+        self._leaving = events.linked(events.edges.source, self._ids)
+        self._is_at_once = events.level.isolation in AT_ONCE
+        self._steps: list[Step] = []
+        self._of_edge: dict[int, Step] = {}
 
     def proof(self) -> Proof:
         events = self._events
-        edge = self._closing()
-        source, target = int(events.source[edge]), int(events.target[edge])
-        is_direct = events.at_once and events.kind[edge] == ANTI
-        if is_direct:
-            back = [self._direct(target, source, int(events.cause[edge]))]
-        else:
-            limit = events.given if not events.grows and events.kind[edge] == ANTI else edge
-            back = self._path(target, source, limit)
-        cycle = [edge, *back]
+        last = self._closing()
+        source, target, kind, row = self._edge(last)
+        is_direct = self._is_at_once and kind == ANTI
+        limit = events.given if kind == ANTI and not events.shape.is_searched else last
+        cycle = [last] if is_direct else [last, *self._path(target, source, limit)]
+        premises: dict[int, list[int]] = {}
         todo = list(cycle)
-        while todo:
-            step = todo.pop()
-            if step not in self._because:
-                self._because[step] = self._premise(step) if isinstance(step, int) else []
-                todo += self._because[step]
-        names = sorted(
-            self._because, key=lambda name: (name, ()) if isinstance(name, int) else (-1, name)
-        )
-        place = {name: i for i, name in enumerate(names)}
-        steps = [
-            self._step(name, [place[cause] for cause in self._because[name]]) for name in names
-        ]
-        return Proof(tuple(place[name] for name in cycle), tuple(steps))
+        for edge in todo:
+            if edge not in premises and events.edges.kind[edge] not in (INSIDE, TIME):
+                premises[edge] = self._premise(edge)
+                todo += premises[edge]
+        for edge, path in sorted(premises.items()):
+            a, b, kind, cause = self._edge(edge)
+            is_seen = self._is_at_once and kind == ORDER
+            because = (self._direct(a, cause),) if is_seen else tuple(self._along(path))
+            self._of_edge[edge] = self._step(a, b, kind, cause, because)
+        steps = (*self._along(cycle), *([self._direct(target, row)] if is_direct else []))
+        return Proof(steps, tuple(self._steps))
+
+    def _edge(self, edge: int) -> list[int]:
+        return [int(column[edge]) for column in self._events.edges]
 
     def _closing(self) -> int:
         """An edge that closes a cycle with edges before it."""
-        events = self._events
-        last = events.count - 1
+        events, source = self._events, self._events.edges.source
         if events.is_closed:
-            return last
+            return events.count - 1
         _, _, order, count = events.sorted()
-        is_free = [False] * events.nodes
-        for v in order[:count].tolist():
-            is_free[v] = True
-        first, into = events.loop(precedence.linked)(
-            events.nodes, events.target, _ids(events), events.count
-        )
-        seen: dict[int, int] = {}
-        edges: list[int] = []
-        v = is_free.index(False)
-        while v not in seen:  # each that has no place in the order comes after such a one
-            seen[v] = len(edges)
-            edge = next(
-                int(e) for e in into[first[v] : first[v + 1]] if not is_free[events.source[e]]
-            )
-            edges.append(edge)
-            v = int(events.source[edge])
-        return max(edges[seen[v] :])
+        is_left = np.ones(events.nodes, np.bool_)
+        is_left[order[:count]] = False
+        first, into = events.linked(events.edges.target, self._ids)
+        edges: dict[int, int] = {}
+        v = int(is_left.argmax())
+        while v not in edges:  # each that has no place in the order comes after such a one
+            edges[v] = next(int(e) for e in into[first[v] : first[v + 1]] if is_left[source[e]])
+            v = int(source[edges[v]])
+        return max([*edges.values()][[*edges].index(v) :])
 
-    def _path(self, start: int, end: int, limit: int) -> list[Any]:
-        """The steps from one event to another by edges before number `limit`."""
-        events = self._events
-        if start == end:
-            return []
-        path = events.loop(precedence.path)(
-            events.nodes, self._first, self._after, events.target, start, end, limit
-        )
-        assert len(path), "an edge that follows from nothing"
-        return list(self._named(path.tolist()))
+    def _path(self, start: int, end: int, limit: int) -> list[int]:
+        """A shortest path from one event to another, of the edges before number `limit`."""
+        events, edges = self._events, self._events.edges
+        by = events.loop(precedence.reach)(*self._leaving, edges.target, start, end, limit)
+        path = []
+        while end != start:
+            assert by[end] >= 0, "an edge that follows from nothing"
+            path.append(int(by[end]))
+            end = edges.source[by[end]]
+        return path[::-1]
 
-    def _named(self, path: list[int]) -> Iterator[Any]:
-        """Steps in place of edges: what is inside a transaction is none, and a way through moments
-        is one."""
+    def _premise(self, edge: int) -> list[int]:
+        """The path that an edge follows from."""
         events = self._events
-        since = -1
-        for edge in path:
-            kind = events.kind[edge]
-            if kind == TIME:
-                since = int(events.source[edge]) // events.halves if since < 0 else since
-                if events.target[edge] < events.halves * events.txns:
-                    yield since, int(events.target[edge]) // events.halves, TIME, -1
-                    since = -1
-            elif kind != INSIDE:
-                yield edge
-
-    def _premise(self, edge: int) -> list[Any]:
-        """What an edge follows from."""
-        events = self._events
-        kind, cause = int(events.kind[edge]), int(events.cause[edge])
-        source, target = int(events.source[edge]), int(events.target[edge])
+        source, target, kind, cause = self._edge(edge)
         half = events.halves - 1
-        limit = edge if events.grows else events.given
+        limit = edge if events.shape.is_searched else events.given
         reader, _, writer = events.observed.reads
-        if kind == ORDER:
-            start = events.halves * int(reader[cause])
-            if events.at_once:
-                return [self._direct(source, start, cause)]
-            return self._path(source, start, limit)
+        if kind == ORDER and not self._is_at_once:
+            return self._path(source, events.halves * reader[cause], limit)
         if kind == ANTI and writer[cause] != NOBODY:
             to = target if events.shape.to_end else target - half
-            return self._path(events.halves * int(writer[cause]) + half, to, limit)
+            return self._path(events.end(writer[cause]), to, limit)
         if kind == APART:
             return self._path(source - half, target + half, limit)
         return []
 
-    def _direct(self, writer: int, reader: int, row: int) -> Any:
+    def _along(self, path: list[int]) -> Iterator[Step]:
+        """The steps of a path. What is inside a transaction is none, and a way through moments is
+        one."""
+        moments = self._events.halves * self._events.txns  # the first of them
+        for edge in path:
+            source, target, kind, _ = self._edge(edge)
+            if source < moments:
+                since = source
+            if kind == TIME and target < moments:
+                yield self._step(since, target, TIME)
+            elif edge in self._of_edge:
+                yield self._of_edge[edge]
+
+    def _direct(self, writer: int, row: int) -> Step:
         """How the reader of a row saw a writer at once."""
-        events = self._events
-        first, _, origin = events.reads
-        end = first[reader + 1] if events.at_once == "atomic" else row
-        for j in range(first[reader], end):
-            if origin[j] == writer:
-                return writer, reader, READ, int(j)
-        process = events.observed.process
-        return writer, reader, SESSION if process[writer] == process[reader] else TIME, -1
+        seen = self._events.observed
+        reader = int(seen.reads[0][row])
+        end = seen.first_read[reader + 1] if self._events.level.isolation == ATOMIC else row
+        for other in range(seen.first_read[reader], end):
+            if seen.reads[2][other] == writer:
+                return self._step(writer, reader, READ, other)
+        is_own = seen.process[writer] == seen.process[reader]
+        return self._step(writer, reader, SESSION if is_own else TIME)
 
-    def _step(self, name: Any, because: list[int]) -> Step:
-        events = self._events
-        reader, key, writer = events.observed.reads
-        if not isinstance(name, int):
-            source, target, kind, row = name
-            return Step(source, target, KINDS[kind], key=int(key[row]) if row >= 0 else -1)
-        kind, cause = int(events.kind[name]), int(events.cause[name])
-        edge = events.source[name], events.target[name]
-        source, target = (int(event) // events.halves for event in edge)
-        rule = RULES.get(kind, "")
-        if kind == REFUTED:
-            return Step(source, target, "ww", rule, refuted=self._refuted[cause])
-        if kind in (APART, KNOWN):
-            return Step(source, target, "ww", rule, cause, because=tuple(because))
-        if cause < 0:
-            return Step(source, target, KINDS[kind], rule)
-        row_key = int(key[cause])
-        if kind == READ:
-            return Step(source, target, "wr", rule, row_key)
-        who = int(reader[cause]), int(writer[cause])
-        return Step(source, target, KINDS[kind], rule, row_key, *who, tuple(because))
-
-
-def _ids(events: Events) -> Any:
-    return np.arange(events.count, dtype=np.int32)
+    def _step(
+        self, source: int, target: int, kind: int, cause: int = -1, because: tuple[Step, ...] = ()
+    ) -> Step:
+        """Add the step for such an edge to the proof."""
+        seen, halves = self._events.observed, self._events.halves
+        key, reader, writer = cause if kind in (APART, graph.KNOWN) else -1, NOBODY, NOBODY
+        if kind in (READ, ORDER, ANTI):
+            reader, key, writer = (int(column[cause]) for column in seen.reads)
+        txns = source // halves, target // halves, reader, writer
+        a, b, reader, writer = (NOBODY if t == NOBODY else int(seen.number[t]) for t in txns)
+        refuted = self._refuted[cause] if kind == graph.REFUTED else None
+        self._steps.append(Step(a, b, *STEPS[kind], key, reader, writer, because, refuted))
+        return self._steps[-1]

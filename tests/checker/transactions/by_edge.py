@@ -66,8 +66,7 @@ class Proven:
         """Check all steps; what the proof assumes."""
         guesses = set()
         for i, step in enumerate(proof.steps):
-            assert all(j < i for j in step.because)
-            because = [proof.steps[j] for j in step.because]
+            assert {*map(id, step.because)} <= {*map(id, proof.steps[:i])}
             if step.rule == "guess":
                 assert self.both_write(step)
                 guesses.add((step.source, step.target))
@@ -75,8 +74,9 @@ class Proven:
                 assert self.both_write(step) and step.refuted is not None
                 guesses |= self.open_guesses(step.refuted) - {(step.target, step.source)}
             else:
-                getattr(self, step.rule or "given")(step, because)
-        self.cycle([proof.steps[j] for j in proof.cycle])
+                getattr(self, step.rule or "given")(step, step.because)
+        assert {*map(id, proof.cycle)} <= {*map(id, proof.steps)}
+        self.cycle(proof.cycle)
         return guesses
 
     # what the history says

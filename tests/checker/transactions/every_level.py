@@ -251,10 +251,10 @@ def replays(txns: Sequence[Transaction], level: Level, order: Sequence[int]) -> 
         return False
     if level.isolation not in (PREFIX, SNAPSHOT):
         seen: dict[int, set[int]] = {}
-        line = tuple(event // 2 for event in order[::2])
+        line = tuple(event // 2 for event in order if event % 2)
         for i, t in enumerate(line):
             by = store.sees(t, line[:i], seen)
-            if by is None or order[2 * i + 1] != 2 * t + 1:
+            if by is None:
                 return False
             seen[t] = by
         return True

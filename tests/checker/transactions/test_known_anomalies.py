@@ -120,4 +120,4 @@ def test_recorded_histories_of_databases(name: str, snapshots: str, serial: str)
     observed = came(asked)
     for isolation, expected in (("snapshot isolation", snapshots), ("serializable", serial)):
         verdict = right(txns, observed, Level(isolation, "strong session"), asked.names)
-        assert verdict.verdict == expected or expected == "not looked at", verdict.how
+        assert verdict.verdict == expected or expected == "not looked at", isolation

@@ -86,9 +86,10 @@ def test_longer_histories_have_an_order_or_a_proof(seeds: Seeds) -> None:
     found = set()
     for seed in seeds(SEARCHED):
         txns = every_level.nearly_serial(seed)
-        verdict = right(txns, seen(txns), level("serializable"))
-        found.add((verdict.verdict, verdict.how.partition(":")[0]))
-    assert found == {(VALID, "search"), (INVALID, "search")}
+        observed, asked = seen(txns), level("serializable")
+        assert engine._Search(observed, asked, Unlimited()).verdict(most=0).verdict == UNKNOWN
+        found.add(right(txns, observed, asked).verdict)
+    assert found == {VALID, INVALID}
 
 
 class Spent:
@@ -100,7 +101,7 @@ class Spent:
 
 def test_a_search_that_may_not_go_on_leaves_it_unknown() -> None:
     observed = seen(every_level.nearly_serial(SEARCHED[0]))
-    verdict = judge(observed, "serializable", Spent())
+    verdict = judge(observed, level("serializable"), Spent())
     assert verdict.verdict == UNKNOWN
     assert verdict.cause.startswith("time limit of 1 s: "), verdict.cause
 

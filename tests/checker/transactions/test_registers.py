@@ -137,7 +137,7 @@ def test_a_level_that_is_not_decided_itself_is_settled_by_a_weaker_one(
 ) -> None:
     def judge(observed: Observed, level: Level, budget: Budget) -> engine.Verdict:
         if level.name == "snapshot isolation":
-            return engine.Verdict(UNKNOWN, level.name, cause="too many")
+            return engine.Verdict(UNKNOWN, cause="too many")
         return decide(observed, level, budget)
 
     decide = engine.judge
