@@ -7,7 +7,7 @@ VLDB 2020.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import pairwise, product
 from math import inf
 from typing import Any
 
@@ -100,7 +100,7 @@ class Explanation:
         writer = int(parts.txn[other]) if other >= 0 else reader
         value = _value(parts.told(read), *([flaw.at] if flaw.at >= 0 else []))
         before = _value(parts.told(other)) if other >= 0 else ""
-        last = self._last(read, is_sound=flaw.name == "G1b")
+        last = self._ends(read)[0 if flaw.name == "G1b" else -1]
         element = _value(parts.told(read)[flaw.at] if flaw.at >= 0 else last)
         text = f"{self._name(reader)} read {self._key(key)} as {value}, "
         if parts.over_lists and flaw.name in WRITTEN:
@@ -261,25 +261,24 @@ class Explanation:
         """What a transaction read of a key from this writer: the value, and what that wrote."""
         first = self._parts.first[key] if self._parts.first else None
         wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
-        for read in self._parts.of(reader):
-            if self._parts.key[read] == key and not self._parts.is_write[read]:
-                element = self._last(read, is_sound=True)
-                if name_of(element) in wrote:
-                    return _value(self._parts.told(read)), _value(element)
+        parts = self._parts
+        reads = [i for i in parts.of(reader) if parts.key[i] == key and not parts.is_write[i]]
+        for end, read in product((0, -1), reads):
+            if name_of(element := self._ends(read)[end]) in wrote:
+                return _value(parts.told(read)), _value(element)
         raise AssertionError("no such read")
 
-    def _last(self, read: int, *, is_sound: bool) -> Any:
-        """The last thing that others had done to a key when it was read; None: nothing. If it
-        `is_sound`, another transaction committed it."""
+    def _ends(self, read: int) -> list[Any]:
+        """The value that was read of a register. Of a list, the last element that another
+        transaction committed, and the last one of `_others`; None where there is none."""
         parts = self._parts
         if not parts.over_lists:
-            return parts.told(read)
-        if not is_sound:
-            return (self._others(read) or [None])[-1]
+            return [parts.told(read)]
         counts = (parts.outcome[parts.txn] != TYPES.index(FAIL)) & (parts.txn != parts.txn[read])
         writes = np.flatnonzero(counts & parts.is_write & (parts.key == parts.key[read]))
         done = {name_of(parts.told(i)) for i in writes.tolist()}
-        return next((one for one in reversed(self._others(read)) if name_of(one) in done), None)
+        line = [*reversed(self._others(read)), None]
+        return [next((one for one in line if name_of(one) in done), None), line[0]]
 
     def _others(self, read: int) -> Sequence[Any]:
         """A list without what its reader had appended itself."""

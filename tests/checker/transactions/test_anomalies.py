@@ -253,6 +253,14 @@ def test_keys_that_nobody_read_accuse_nobody() -> None:
     assert judge(txns(t(0, 0, 1, "ax1 ay1"), t(1, 0, 1, "ay2 ax2"))).verdict == VALID
 
 
+def test_a_list_that_ends_with_null_is_explained() -> None:
+    read = [
+        (2, 1, "invoke", "txn", [["r", "x", None]]),
+        (3, 1, "ok", "txn", [["r", "x", [1, None]]]),
+    ]
+    assert 'read "x" as [1, ' in str(judge(txns(t(0, 0, 1, "ax1"), read)).cause)
+
+
 def test_true_is_not_one() -> None:
     history = h(
         (0, 0, "invoke", "txn", [["append", "x", 1]]),

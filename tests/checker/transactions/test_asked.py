@@ -130,7 +130,7 @@ def test_whatever_is_read_an_anomaly_that_is_allowed_is_not_told() -> None:
     for seed in SEEDS:
         rng = Random(seed)
         words = [f"a{'xy'[n % 2]}{n}" for n in range(1, 7)]
-        for key, digits in rng.choices([("x", "135"), ("y", "246")], k=4):
+        for key, digits in rng.choices([("x", "246"), ("y", "135")], k=4):
             words.append(f"r{key}{''.join(rng.choices(digits, k=rng.randrange(4)))}")
         rng.shuffle(words)
         outcomes = rng.choices(["ok", "fail", "info"], [8, 1, 1], k=4)
