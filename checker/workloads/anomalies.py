@@ -9,22 +9,21 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
-from functools import partial
 from itertools import pairwise
 from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.calls import Unfit, answered, by_end, calls_of
+from weaklink.checker.calls import Unfit, answered, by_end, calls_of, grouped
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import (
     LISTED,
+    KeyByKey,
     OfKey,
     element,
     elements,
     in_order,
-    judge,
     shown,
 )
 from weaklink.harness import wording
@@ -35,7 +34,7 @@ from weaklink.harness.op import Op
 # Long fork: two writes are seen in one order by some, and in the other by others.
 
 
-class LongFork:
+class LongFork(KeyByKey):
     """The workload `long-fork`: `write` [["w", key, 1]], each key once; `read` [["r", key, null],
     ...] of all keys of a group.
 
@@ -44,10 +43,25 @@ class LongFork:
     """
 
     name = "long-fork"
+    fs = ("read", "write", "txn")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` counts reads, those too early or too late to tell anything, and has the forks."""
-        return judge(history, budget, ("read", "write", "txn"), _long_fork)
+        writers, groups, repeated = _keys(calls)
+        reads = [(group, read) for group, some in groups.items() for read in some]
+        data: dict[str, Any] = {
+            "reads-count": len(reads),
+            "early-read-count": sum(not read.seen for _, read in reads),
+            "late-read-count": sum(read.seen == group for group, read in reads),
+        }
+        if repeated or not reads:
+            return OfKey(data, lacks=repeated or "no read was answered")
+        if forks := [fork for some in groups.values() for fork in _forks(some)]:
+            data["forks"] = [[shown(read.call.last) for read in fork] for fork in forks[:LISTED]]
+            return OfKey(data, _fork(*forks[0], writers, len(forks)))
+        if sum(map(len, groups)) > len(frozenset().union(*groups)):
+            return OfKey(data, lacks="reads of groups that overlap were not compared")
+        return OfKey(data)
 
 
 class _Read(Struct, frozen=True):
@@ -57,53 +71,29 @@ class _Read(Struct, frozen=True):
     seen: frozenset[Hashable]
 
 
-class _Keys(Struct):
-    """Who wrote each key, and the reads of each group of keys. `repeated` says which key was
-    written more than once, so that reads of it tell nothing."""
-
-    writers: dict[Hashable, Call]
-    groups: dict[frozenset[Hashable], list[_Read]]
-    repeated: str | None = None
-
-
-def _long_fork(calls: Sequence[Call]) -> OfKey:
-    keys = _keys(calls)
-    reads = [(group, read) for group, some in keys.groups.items() for read in some]
-    data: dict[str, Any] = {
-        "reads-count": len(reads),
-        "early-read-count": sum(not read.seen for _, read in reads),
-        "late-read-count": sum(read.seen == group for group, read in reads),
-    }
-    if keys.repeated or not reads:
-        return OfKey(data, lacks=keys.repeated or "no read was answered")
-    forks = [fork for some in keys.groups.values() for fork in _forks(some)]
-    if forks:
-        data["forks"] = [[shown(read.call.last) for read in fork] for fork in forks[:LISTED]]
-        return OfKey(data, _fork(*forks[0], keys.writers, len(forks)))
-    overlap = sum(map(len, keys.groups)) > len(frozenset().union(*keys.groups))
-    return OfKey(data, lacks="reads of groups that overlap were not compared" if overlap else None)
-
-
-def _keys(calls: Sequence[Call]) -> _Keys:
-    keys = _Keys({}, {})
+def _keys(calls: Sequence[Call]) -> tuple[dict[Hashable, Call], dict[Any, list[_Read]], str]:
+    """Who wrote each key, and the reads of each group of keys. Also which key was written more than
+    once, if one was: then reads tell nothing."""
+    writers: dict[Hashable, Call] = {}
+    groups: dict[frozenset[Hashable], list[_Read]] = {}
     values: dict[Hashable, Any] = {}
+    repeated = ""
     for call in calls:
         parts = _parts(call.last if call.is_ok else call.invoke)
         if [f for f, _, _ in parts] == ["w"]:
-            if not call.is_failed:
-                key = element(parts[0][1])
-                if keys.writers.setdefault(key, call) is not call:
-                    keys.repeated = f"key {wording.value(key)} was written more than once"
+            key = element(parts[0][1])
+            if not call.is_failed and writers.setdefault(key, call) is not call:
+                repeated = f"key {wording.value(key)} was written more than once"
         elif any(f != "r" for f, _, _ in parts):
             raise Unfit("a transaction reads a group of keys, or writes one key", call.invoke.index)
         elif call.is_ok:
             saw = {element(key): value for _, key, value in parts if value is not None}
             for key, value in saw.items():
                 if values.setdefault(key, value) != value:
-                    keys.repeated = f"key {wording.value(key)} had more than one value"
+                    repeated = f"key {wording.value(key)} had more than one value"
             group = frozenset(element(key) for _, key, _ in parts)
-            keys.groups.setdefault(group, []).append(_Read(call, frozenset(saw)))
-    return keys
+            groups.setdefault(group, []).append(_Read(call, frozenset(saw)))
+    return writers, groups, repeated
 
 
 def _parts(op: Op) -> Sequence[Sequence[Any]]:
@@ -130,21 +120,18 @@ def _fork(one: _Read, other: _Read, writers: Mapping[Hashable, Call], count: int
     text += f"{who(other.call)} the other way round"
     edges: list[Edge] = []
     for key, name, sees, lacks in ((a, x, one, other), (b, y, other, one)):
-        if key in writers:
-            edges.append(edge(writers[key], sees.call, "wr", name))
-            edges.append(edge(lacks.call, writers[key], "rw", f"{name} is missing"))
-        else:
-            edges.append(edge(lacks.call, sees.call, "rw", f"{name} is missing"))
+        writer = writers.get(key, sees.call)  # without one, the edge to itself is not drawn
+        edges.append(edge(writer, sees.call, "wr", name))
+        edges.append(edge(lacks.call, writer, "rw", f"{name} is missing"))
     core = (one.call, *(writers[key] for key in (a, b) if key in writers))
-    more = in_all(count, "forks")
     rule = Rule("long fork", "long fork: two clients saw two writes in opposite orders")
-    return Violation(rule, text + more, other.call, core, edges)
+    return Violation(rule, text + in_all(count, "forks"), other.call, core, edges)
 
 
 # Reversed causality: a write is seen, and one is not that was over before it began.
 
 
-class CausalReverse:
+class CausalReverse(KeyByKey):
     """The workload `causal-reverse`: `write` a value of its own; `read`, answered all of them.
 
     Invalid where a read has a value, and lacks one that was acknowledged before the write of the
@@ -152,48 +139,45 @@ class CausalReverse:
     """
 
     name = "causal-reverse"
+    fs = ("write", "read")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` has the reads that are `errors`, each with what is missing."""
-        return judge(history, budget, ("write", "read"), _reversed)
+        writes: dict[Hashable, Call] = {}
+        for call in calls_of(calls, "write"):
+            writes.setdefault(element(call.invoke.value), call)
+        called = {value: write.invoke.time for value, write in writes.items()}
+        acked = dict.fromkeys(writes, FOREVER)
+        for write in reversed(by_end(answered(calls, "write"))):
+            acked[element(write.invoke.value)] = write.end
+        order = sorted(writes, key=acked.__getitem__)
+        times = [acked[value] for value in order]
+        reads = by_end(answered(calls, "read"))
+        errors: list[dict[str, Any]] = []
+        count, wrong = 0, None
+        for read in reads:
+            seen = writes.keys() & set(elements(read))
+            if not seen:
+                continue
+            latest = max(seen, key=called.__getitem__)
+            since = called[latest]
+            due = bisect_left(times, since)  # acknowledged before the latest was called
+            if due == sum(map(since.__gt__, map(acked.__getitem__, seen))):
+                continue
+            count += 1
+            if len(errors) < LISTED:
+                missing = [value for value in order[:due] if value not in seen]
+                row = {name: v for name, v in shown(read.last).items() if name != "value"}
+                errors.append(row | {"missing": in_order(missing), "expected-count": due})
+                wrong = wrong or _unseen(read, writes[latest], missing[0], writes[missing[0]])
+        data = {"errors": errors, "error-count": count}
+        return OfKey(data, wrong, None if reads else "no read was answered")
 
 
 class Comments(CausalReverse):
     """The workload `comments`, which is judged as `causal-reverse`."""
 
     name = "comments"
-
-
-def _reversed(calls: Sequence[Call]) -> OfKey:
-    writes: dict[Hashable, Call] = {}
-    for call in calls_of(calls, "write"):
-        writes.setdefault(element(call.invoke.value), call)
-    called = {value: write.invoke.time for value, write in writes.items()}
-    acked = dict.fromkeys(writes, FOREVER)
-    for write in reversed(by_end(answered(calls, "write"))):
-        acked[element(write.invoke.value)] = write.end
-    order = sorted(writes, key=acked.__getitem__)
-    times = [acked[value] for value in order]
-    reads = by_end(answered(calls, "read"))
-    errors: list[dict[str, Any]] = []
-    count, wrong = 0, None
-    for read in reads:
-        seen = writes.keys() & set(elements(read))
-        if not seen:
-            continue
-        latest = max(seen, key=called.__getitem__)
-        since = called[latest]
-        due = bisect_left(times, since)  # acknowledged before the latest was called
-        if due == sum(map(since.__gt__, map(acked.__getitem__, seen))):
-            continue
-        count += 1
-        if len(errors) < LISTED:
-            missing = [value for value in order[:due] if value not in seen]
-            row = {name: v for name, v in shown(read.last).items() if name != "value"}
-            errors.append(row | {"missing": in_order(missing), "expected-count": due})
-            wrong = wrong or _unseen(read, writes[latest], missing[0], writes[missing[0]])
-    data = {"errors": errors, "error-count": count}
-    return OfKey(data, wrong, None if reads else "no read was answered")
 
 
 def _unseen(read: Call, latest: Call, value: Hashable, write: Call) -> Violation:
@@ -211,7 +195,7 @@ def _unseen(read: Call, latest: Call, value: Hashable, write: Call) -> Violation
 # Sequential: what one process wrote in order is seen in that order.
 
 
-class Sequential:
+class Sequential(KeyByKey):
     """The workload `sequential`: a process inserts the parts of a key one after the other; `read`
     asks for them one by one, the last part first, and is answered [key, [part, ...]], null for a
     part that is not there.
@@ -221,29 +205,26 @@ class Sequential:
     """
 
     name = "sequential"
+    fs = ("write", "add", "insert", "read")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` counts reads that found all parts, not all, or none, and has the bad ones."""
-        return judge(history, budget, ("write", "add", "insert", "read"), _sequential)
-
-
-def _sequential(calls: Sequence[Call]) -> OfKey:
-    reads = [(call, *_keyed(call.last)) for call in answered(calls, "read")]
-    for call, _, parts in reads:
-        if not isinstance(parts, (list, type(None))):
-            raise Unfit(f"a read returns [key, [part, ...]], not {parts!r}", call.last.index)
-    rows = [(call, key, parts or []) for call, key, parts in reads]
-    bad = [row for row in rows if _is_bad(row[2])]
-    data: dict[str, Any] = {
-        "all-count": sum(bool(parts) and None not in parts for _, _, parts in rows),
-        "some-count": sum(None in parts for _, _, parts in rows),
-        "none-count": sum(not any(p is not None for p in parts) for _, _, parts in rows),
-        "bad-count": len(bad),
-        "bad": [[key, parts] for _, key, parts in bad[:LISTED]],
-    }
-    if bad:
-        return OfKey(data, _gap(*bad[0], calls))
-    return OfKey(data, lacks=None if rows else "no read was answered")
+        rows = [(call, *_keyed(call.last)) for call in answered(calls, "read")]
+        for call, _, parts in rows:
+            if not isinstance(parts, (list, type(None))):
+                raise Unfit(f"a read returns [key, [part, ...]], not {parts!r}", call.last.index)
+        rows = [(call, key, parts or []) for call, key, parts in rows]
+        bad = [row for row in rows if _is_bad(row[2])]
+        data: dict[str, Any] = {
+            "all-count": sum(bool(parts) and None not in parts for _, _, parts in rows),
+            "some-count": sum(None in parts for _, _, parts in rows),
+            "none-count": sum(not any(p is not None for p in parts) for _, _, parts in rows),
+            "bad-count": len(bad),
+            "bad": [[key, parts] for _, key, parts in bad[:LISTED]],
+        }
+        if bad:
+            return OfKey(data, _gap(*bad[0], calls))
+        return OfKey(data, lacks=None if rows else "no read was answered")
 
 
 def _keyed(op: Op) -> tuple[Any, Any]:
@@ -290,7 +271,7 @@ def _is_of(op: Op, key: Any) -> bool:
 # Causal: one process at a time reads and writes a register, and sees what it did.
 
 
-class Causal:
+class Causal(KeyByKey):
     """The workload `causal`: per key `read-init`, `write` 1, `read`, `write` 2, `read`, one after
     the other, each answered with its `position` and the `link` to the one before.
 
@@ -299,43 +280,44 @@ class Causal:
     """
 
     name = "causal"
+    fs = ("read-init", "read", "write")
 
     def check(self, history: History, budget: Budget) -> Result:
-        """`data` has the first `error`."""
+        """Unknown where no operation was answered."""
         if not any(call.is_ok for call in history.calls):
             return Result(UNKNOWN, "no operation was answered")
-        judge_key = partial(_causal, details=history.details)
-        return judge(history, budget, ("read-init", "read", "write"), judge_key)
+        return super().check(history, budget)
 
-
-def _causal(calls: Sequence[Call], details: Mapping[int, Mapping[str, Any]]) -> OfKey:
-    value: Any = 0
-    pending: list[Any] = []
-    last: Call | None = None
-    has_links = False
-    for call in calls:
-        op = call.completion
-        if call.invoke.f == "write" and call.is_unsure:
-            pending.append(call.invoke.value)
-        if op is None or not call.is_ok:
-            continue
-        link = details.get(op.index, {}).get("link", op.observed)  # our own clients say it there
-        has_links |= link is not UNSET
-        before = None if last is None or last.last.position is UNSET else last.last.position
-        if link not in (UNSET, "init", before):
-            error = f"is linked to {wording.value(link)}, not to {wording.value(before)}"
-            return _broken(call, last, "wrong link", error)
-        if op.f == "write":
-            value = op.value
-        elif (op.value or 0) != value:
-            if op.value not in pending:
-                error = f"returned {wording.value(op.value)}, not {wording.value(value)}"
-                return _broken(call, last, "wrong value", error)
-            value = op.value
-            pending.remove(value)
-        last = call
-    lacks = "no operation says what it is linked to" if last and not has_links else None
-    return OfKey({}, lacks=lacks)
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+        """`data` has the first `error`."""
+        value: Any = 0
+        pending: list[Any] = []
+        last: Call | None = None
+        has_links = False
+        for call in calls:
+            op = call.completion
+            if call.invoke.f == "write" and call.is_unsure:
+                pending.append(call.invoke.value)
+            if op is None or not call.is_ok:
+                continue
+            # our own clients say the link in `observed`
+            link = history.details.get(op.index, {}).get("link", op.observed)
+            has_links |= link is not UNSET
+            before = None if last is None or last.last.position is UNSET else last.last.position
+            if link not in (UNSET, "init", before):
+                error = f"is linked to {wording.value(link)}, not to {wording.value(before)}"
+                return _broken(call, last, "wrong link", error)
+            if op.f == "write":
+                value = op.value
+            elif (op.value or 0) != value:
+                if op.value not in pending:
+                    error = f"returned {wording.value(op.value)}, not {wording.value(value)}"
+                    return _broken(call, last, "wrong value", error)
+                value = op.value
+                pending.remove(value)
+            last = call
+        lacks = "no operation says what it is linked to" if last and not has_links else None
+        return OfKey({}, lacks=lacks)
 
 
 def _broken(call: Call, last: Call | None, name: str, error: str) -> OfKey:
@@ -349,7 +331,7 @@ def _broken(call: Call, last: Call | None, name: str, error: str) -> OfKey:
 # Adya's G2: two transactions each read what the other inserts.
 
 
-class WriteSkew:
+class WriteSkew(KeyByKey):
     """The workload `adya`: `insert` [key, [a, b]], one of the two null, inserts into one of two
     tables if a query finds that neither has a row of the key.
 
@@ -357,31 +339,28 @@ class WriteSkew:
     """
 
     name = "adya"
+    fs = ("insert",)
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` counts keys, those with one insert and those with more."""
-        return judge(history, budget, ("insert",), _write_skew)
-
-
-def _write_skew(calls: Sequence[Call]) -> OfKey:
-    keys: dict[Hashable, list[Call]] = {}
-    for call in calls:
-        key, _ = _keyed(call.invoke)
-        keys.setdefault(element(key), []).extend([call] if call.is_ok else [])
-    illegal = {key: oks for key, oks in keys.items() if len(oks) > 1}
-    count = Counter(map(len, keys.values()))
-    data: dict[str, Any] = {
-        "key-count": len(keys),
-        "legal-count": count[1],
-        "illegal-count": len(illegal),
-        "illegal": {str(key): len(oks) for key, oks in illegal.items()},
-    }
-    if not illegal:
-        return OfKey(data, lacks=None if count[1] else "no insert succeeded")
-    key, (one, other, *_) = next(iter(illegal.items()))
-    text = f"{who(one)} and {who(other)} both inserted a row of key {wording.value(key)}, which "
-    text += "each does only if there is none"
-    edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
-    more = in_all(len(illegal), "such keys")
-    said = "write skew: two transactions both inserted a row, where only one may"
-    return OfKey(data, Violation(Rule("write skew", said), text + more, other, (one,), edges))
+        by_key = grouped(calls, lambda call: element(_keyed(call.invoke)[0]))
+        keys = {key: answered(some, "insert") for key, some in by_key.items()}
+        illegal = {key: oks for key, oks in keys.items() if len(oks) > 1}
+        count = Counter(map(len, keys.values()))
+        data: dict[str, Any] = {
+            "key-count": len(keys),
+            "legal-count": count[1],
+            "illegal-count": len(illegal),
+            "illegal": {str(key): len(oks) for key, oks in illegal.items()},
+        }
+        if not illegal:
+            return OfKey(data, lacks=None if count[1] else "no insert succeeded")
+        key, (one, other, *_) = next(iter(illegal.items()))
+        text = (
+            f"{who(one)} and {who(other)} both inserted a row of key {wording.value(key)}, which "
+        )
+        text += "each does only if there is none"
+        edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
+        more = in_all(len(illegal), "such keys")
+        said = "write skew: two transactions both inserted a row, where only one may"
+        return OfKey(data, Violation(Rule("write skew", said), text + more, other, (one,), edges))

@@ -13,31 +13,32 @@ from msgspec import Struct
 
 from weaklink.checker.calls import Unfit, answered, by_end, grouped
 from weaklink.checker.violation import Rule, Violation, edge, who
-from weaklink.checker.workloads.judge import OfKey, judge, shown
+from weaklink.checker.workloads.judge import KeyByKey, OfKey, shown
 from weaklink.harness import wording
-from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
 ACCOUNT, NULL, TOTAL, NEGATIVE = "unexpected-key", "nil-balance", "wrong-total", "negative-value"
-NAMES = {
-    ACCOUNT: "unknown account",
-    NULL: "account without a balance",
-    TOTAL: "wrong total",
-    NEGATIVE: "negative balance",
+KINDS = {  # the name of the rule, and the field in which Jepsen reports the detail
+    ACCOUNT: ("unknown account", "unexpected"),
+    NULL: ("account without a balance", "nils"),
+    TOTAL: ("wrong total", "total"),
+    NEGATIVE: ("negative balance", "negative"),
 }
 MOST_FITTING = 3  # transfers that may explain a difference
 
 
 class Error(Struct, frozen=True):
-    """A read that cannot be right. `detail` is what Jepsen reports, `badness` how far off it is."""
+    """A read that cannot be right. `detail` is what Jepsen reports, `badness` how far off it is,
+    and `found` what it found, in words."""
 
     type: str
     detail: Any
     badness: float
     read: Call
+    found: str
 
 
-class Bank:
+class Bank(KeyByKey):
     """The workload `bank`: `transfer` {from, to, amount}; `read`, answered {account: balance}.
 
     Invalid where a read shows an unknown account, a null, another total than `total`, or (unless
@@ -47,6 +48,7 @@ class Bank:
     """
 
     name = "bank"
+    fs = ("transfer", "read")
 
     def __init__(
         self,
@@ -61,11 +63,8 @@ class Bank:
         self._accounts = None if accounts is None else set(map(str, accounts))
         self._negative = negative
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` counts reads and errors of each kind, with the first, the worst and the last."""
-        return judge(history, budget, ("transfer", "read"), self._judge)
-
-    def _judge(self, calls: Sequence[Call]) -> OfKey:
         reads = by_end(answered(calls, "read"))
         balances = [_balances(read) for read in reads]
         first = next(filter(None, balances), {})
@@ -122,17 +121,18 @@ def _error(
     """What is wrong with a read: the first that fits, as in Jepsen."""
     unknown = [account for account in balances if account not in accounts]
     if unknown and accounts:
-        return Error(ACCOUNT, unknown, len(unknown), read)
+        found = f"accounts that do not exist: {', '.join(unknown)}"
+        return Error(ACCOUNT, unknown, len(unknown), read, found)
     known = {account: balance for account, balance in balances.items() if balance is not None}
     if len(known) < len(balances) and accounts:
         empty = {account: None for account in balances if account not in known}
-        return Error(NULL, empty, len(empty), read)
+        return Error(NULL, empty, len(empty), read, f"no balance of account {', '.join(empty)}")
     seen = sum(known.values())
     if seen != total:
-        return Error(TOTAL, seen, abs(seen - total), read)
+        return Error(TOTAL, seen, abs(seen - total), read, f"a total of {seen}, not {total}")
     below = [balance for balance in known.values() if balance < 0]
     if below and not negative:
-        return Error(NEGATIVE, below, -sum(below), read)
+        return Error(NEGATIVE, below, -sum(below), read, f"a negative balance: {min(below)}")
     return None
 
 
@@ -149,9 +149,7 @@ def _by_type(errors: Sequence[Error]) -> dict[str, Any]:
 
 
 def _shown(error: Error) -> dict[str, Any]:
-    field = {ACCOUNT: "unexpected", NULL: "nils", TOTAL: "total", NEGATIVE: "negative"}
-    op = shown(error.read.last)
-    return {"type": error.type, field[error.type]: error.detail, "op": op}
+    return {"type": error.type, KINDS[error.type][1]: error.detail, "op": shown(error.read.last)}
 
 
 def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violation:
@@ -159,7 +157,7 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
     error, more = errors[0], len(errors) - 1
     read = error.read
     halves = _fitting(error, total, calls) if error.type == TOTAL else []
-    text = f"{who(read)} read {_said(error, total)}"
+    text = f"{who(read)} read {error.found}"
     if halves:
         names = ", ".join(f"{who(half)}'s {wording.value(half.invoke.value)}" for half in halves)
         text += f"; it may have seen half of a transfer: {names}"
@@ -167,18 +165,8 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
         text += f" (and {more:,} more read{'s' if more > 1 else ''})"
     edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
     edges += [edge(read, half, "unseen", "the other before it") for half in halves]
-    rule = Rule(NAMES[error.type], f"a read of the accounts found {_said(error, total)}")
+    rule = Rule(KINDS[error.type][0], f"a read of the accounts found {error.found}")
     return Violation(rule, text, read, halves, edges)
-
-
-def _said(error: Error, total: int) -> str:
-    if error.type == ACCOUNT:
-        return f"accounts that do not exist: {', '.join(error.detail)}"
-    if error.type == NULL:
-        return f"no balance of account {', '.join(error.detail)}"
-    if error.type == TOTAL:
-        return f"a total of {error.detail}, not {total}"
-    return f"a negative balance: {min(error.detail)}"
 
 
 def _fitting(error: Error, total: int, calls: Sequence[Call]) -> list[Call]:

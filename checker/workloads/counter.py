@@ -5,16 +5,14 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
-from typing import Any
 
 from weaklink.checker.calls import answered, by_end
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import OfKey, amount, judge
-from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.checker.workloads.judge import KeyByKey, OfKey, amount
 from weaklink.harness.history import Call, History
 
 
-class Counter:
+class Counter(KeyByKey):
     """The workload `counter`: `add` an amount; `read`, answered the number, null being 0.
 
     Invalid where a read is lower than the sum of what had been acknowledged before it was called,
@@ -24,33 +22,28 @@ class Counter:
     """
 
     name = "counter"
+    fs = ("add", "read")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data`: all `reads`, and those that are `errors`, as [lowest, value, highest]."""
-        return judge(history, budget, ("add", "read"), _judge)
-
-
-def _judge(calls: Sequence[Call]) -> OfKey:
-    adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
-    acked = answered(adds, "add")
-    more = _sum((amount(add.invoke), add.invoke.time) for add in adds)
-    more_acked = _sum((amount(add.invoke), add.end) for add in acked)
-    less = _sum((-amount(add.invoke), add.invoke.time) for add in adds)
-    less_acked = _sum((-amount(add.invoke), add.end) for add in acked)
-    reads = by_end(answered(calls, "read"))
-    rows = []
-    for read in reads:
-        called, returned = read.invoke.time, read.end + 1  # what begins right then may count
-        lowest = more_acked(called) - less(returned)
-        highest = more(returned) - less_acked(called)
-        rows.append([lowest, amount(read.last), highest])
-    errors = [
-        i for i, (lowest, value, highest) in enumerate(rows) if not lowest <= value <= highest
-    ]
-    data: dict[str, Any] = {"reads": rows, "errors": [rows[i] for i in errors]}
-    if not errors:
-        return OfKey(data, lacks=None if reads else "no read was answered")
-    return OfKey(data, _wrong(reads[errors[0]], rows[errors[0]], calls, len(errors)))
+        adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
+        acked = answered(adds, "add")
+        more = _sum((amount(add.invoke), add.invoke.time) for add in adds)
+        more_acked = _sum((amount(add.invoke), add.end) for add in acked)
+        less = _sum((-amount(add.invoke), add.invoke.time) for add in adds)
+        less_acked = _sum((-amount(add.invoke), add.end) for add in acked)
+        reads = by_end(answered(calls, "read"))
+        rows = []
+        for read in reads:
+            called, returned = read.invoke.time, read.end + 1  # what begins right then may count
+            lowest = more_acked(called) - less(returned)
+            highest = more(returned) - less_acked(called)
+            rows.append([lowest, amount(read.last), highest])
+        errors = [(read, row) for read, row in zip(reads, rows, strict=True) if row != sorted(row)]
+        data = {"reads": rows, "errors": [row for _, row in errors]}
+        if not errors:
+            return OfKey(data, lacks=None if reads else "no read was answered")
+        return OfKey(data, _wrong(*errors[0], calls, len(errors)))
 
 
 def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -32,34 +32,35 @@ class OfKey(Struct):
     lacks: str | None = None
 
 
-def judge(
-    history: History,
-    budget: Budget,
-    fs: Collection[str],
-    judge_key: Callable[[Sequence[Call]], OfKey],
-) -> Result:
-    """The verdict on a history of a workload with the operations `fs`.
+class KeyByKey:
+    """A checker that judges each key by itself, as Jepsen's independent checker does. A subclass
+    has its `name`, the operations `fs` of its workload, and `judge`."""
 
-    `judge_key` is given the calls on each key in the order of their invocations, as Jepsen's
-    independent checker does it. Unknown where an operation is none of the workload's.
-    """
-    calls = history.calls
-    if not history.in_order:
-        calls = sorted(calls, key=lambda call: call.invoke.time)
-    keys: dict[Any, OfKey] = {}
-    try:
-        for call in calls:
-            if call.invoke.f not in fs:
-                known = ", ".join(sorted(fs))
-                raise Unfit(f"this workload has no {call.invoke.f}, but {known}", call.invoke.index)
-        for group in by_key(calls):
-            if stopped := budget.expired():
-                return Result(UNKNOWN, f"{stopped}: {len(keys):,} keys judged")
-            with gc_paused():
-                keys[element(group[0].invoke.key)] = judge_key(group)
-    except Unfit as error:
-        return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
-    return _result(history, keys)
+    name: str
+    fs: Collection[str]
+
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+        """What came of the calls on one key, which are in the order of their invocations."""
+        raise NotImplementedError
+
+    def check(self, history: History, budget: Budget) -> Result:
+        """The verdict on all keys. Unknown where an operation is none of the workload's."""
+        calls = history.calls
+        if not history.in_order:
+            calls = sorted(calls, key=lambda call: call.invoke.time)
+        keys: dict[Any, OfKey] = {}
+        try:
+            if op := next((c.invoke for c in calls if c.invoke.f not in self.fs), None):
+                known = ", ".join(sorted(self.fs))
+                raise Unfit(f"this workload has no {op.f}, but {known}", op.index)
+            for group in by_key(calls):
+                if stopped := budget.expired():
+                    return Result(UNKNOWN, f"{stopped}: {len(keys):,} keys judged")
+                with gc_paused():
+                    keys[element(group[0].invoke.key)] = self.judge(group, history)
+        except Unfit as error:
+            return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
+        return _result(history, keys)
 
 
 def _result(history: History, keys: dict[Any, OfKey]) -> Result:

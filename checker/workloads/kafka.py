@@ -10,25 +10,30 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property, partial
 from itertools import pairwise
 from typing import Any
 
-import networkx as nx
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit, answered, by_end, grouped
+from weaklink.checker.calls import Unfit, answered, grouped
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import LISTED, OfKey, element, in_order, judge, shown
+from weaklink.checker.workloads.judge import (
+    LISTED,
+    KeyByKey,
+    OfKey,
+    element,
+    in_order,
+    shown,
+)
 from weaklink.harness import wording
-from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.clock import SECOND
 from weaklink.harness.history import Call, History
 
-FS = ("assign", "subscribe", "send", "poll", "txn", "crash", "debug-topic-partitions")
+TXNS = ("send", "poll", "txn")
+ASSIGNS = ("assign", "subscribe")
 ALLOWED = frozenset({"int-send-skip"})  # others may write between the messages of a transaction
 REBALANCED = frozenset({"poll-skip", "nonmonotonic-poll"})  # allowed to those who subscribe
-SECOND = 1_000_000_000
 EDGES = {  # between the two operations of an error, where they are not of one process
     "G1a": "wr",
     "lost-write": "ww",
@@ -52,7 +57,7 @@ Pairs = dict[str, list[tuple[int | None, Hashable]]]  # by key, (offset, value) 
 Unseen = dict[str, list[tuple[Hashable, Call]]]  # by key, messages with their sends
 
 
-class Kafka:
+class Kafka(KeyByKey):
     """The workload `kafka`: `assign` or `subscribe` [key, ...]; `send`, `poll` or `txn` of
     ["send", key, value], answered ["send", key, [offset, value]], and ["poll"], answered ["poll",
     {key: [[offset, value], ...]}].
@@ -63,11 +68,31 @@ class Kafka:
     """
 
     name = "kafka"
+    fs = (*TXNS, *ASSIGNS, "crash", "debug-topic-partitions")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` has each kind of error, with its count and the first of them, and the greatest
         lag: how long after a newer message was there a poll did not have it."""
-        return judge(history, budget, FS, partial(_judge, history=history))
+        every = [_txn(call, history) for call in calls]
+        logs = Logs([txn for txn in every if txn.call.invoke.f in TXNS])
+        kinds = _aborted, _inconsistent, _duplicates, _lost, _precommitted, _within
+        errors = [error for kind in kinds for error in kind(logs)]
+        errors += [*_between(logs, every, history), *_cycles(logs)]
+        allowed = ALLOWED | (REBALANCED if answered(calls, "subscribe") else frozenset())
+        unseen = _unseen(logs)
+        bad = [error for error in errors if error.type not in allowed]
+        bad += _missing(unseen, _emptied(every))
+        data = _report(errors, bad, unseen) | {"info-txn-causes": _causes(logs)}
+        if history.timed:
+            data["worst-realtime-lag"] = _worst_lag(every)
+        if bad:
+            return OfKey(data, _wrong(bad))
+        lacks = None if logs.readers else "nothing was polled"
+        if count := sum(map(len, unseen.values())):
+            lacks = f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
+        if nowhere := next((m for m in logs.readers if m not in logs.writer), None):
+            lacks = f"{_message(*nowhere)} was polled, and the history has no send of it"
+        return OfKey(data, lacks=lacks)
 
 
 class Error(Struct, frozen=True):
@@ -81,8 +106,8 @@ class Error(Struct, frozen=True):
     edges: tuple[str, ...] = ()
 
 
-class Txn(Struct, frozen=True):
-    """One transaction: the (offset, value) of what it sent and polled, by key and in order. Offsets
+class Txn(Struct, frozen=True, eq=False):
+    """One operation: the (offset, value) of what it sent and polled, by key and in order. Offsets
     are None where they are not known."""
 
     call: Call
@@ -90,35 +115,10 @@ class Txn(Struct, frozen=True):
     polled: Pairs
     rebalanced: Collection[str] = ()  # the keys that it was given, or lost, while it went on
 
-
-def _judge(calls: Sequence[Call], history: History) -> OfKey:
-    logs = Logs([_txn(c, history) for c in calls if c.invoke.f in ("send", "poll", "txn")])
-    errors = [
-        *_aborted(logs),
-        *_inconsistent(logs),
-        *_duplicates(logs),
-        *_lost(logs),
-        *_precommitted(logs),
-        *_within(logs),
-        *_between(logs, calls, history),
-        *_cycles(logs),
-    ]
-    allowed = ALLOWED | (REBALANCED if answered(calls, "subscribe") else frozenset())
-    unseen = _unseen(logs)
-    bad = [error for error in errors if error.type not in allowed]
-    bad += _missing(unseen, _emptied(logs, calls))
-    data = _report(errors, bad, unseen) | {"info-txn-causes": _causes(logs)}
-    if history.timed:
-        data["worst-realtime-lag"] = _worst_lag(logs, calls)
-    if bad:
-        return OfKey(data, _wrong(bad))
-    lacks = None if logs.readers else "nothing was polled"
-    if unseen:
-        count = sum(map(len, unseen.values()))
-        lacks = f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
-    if nowhere := next((m for m in logs.readers if m not in logs.writer), None):
-        lacks = f"{_message(*nowhere)} was polled, and the history has no send of it"
-    return OfKey(data, lacks=lacks)
+    @property
+    def keys(self) -> list[str]:
+        """The keys that an assign or a subscribe names."""
+        return list(map(str, self.call.invoke.value or ()))
 
 
 def _report(errors: Sequence[Error], bad: Sequence[Error], unseen: Unseen) -> dict[str, Any]:
@@ -170,6 +170,8 @@ def _causes(logs: Logs) -> list[Any]:
 
 
 def _txn(call: Call, history: History) -> Txn:
+    if call.invoke.f not in TXNS:
+        return Txn(call, {}, {})
     op = call.invoke if call.result is None else call.last
     sent: Pairs = {}
     polled: Pairs = {}
@@ -202,57 +204,46 @@ def _pairs(pairs: Any, call: Call) -> Any:
     raise Unfit(f"a poll returns [offset, value], not {wording.value(pairs)}", call.last.index)
 
 
+def _messages(pairs: Pairs) -> list[Message]:
+    return [(key, value) for key, some in pairs.items() for _, value in some]
+
+
 class Logs:
     """All transactions, and what they tell of the logs.
 
-    `offsets` has for each key and offset the values that were seen there: those that were polled,
-    by whomever, since polls should be right in any case, and those that were sent by who must have
-    committed: it was told so, or something that it sent was polled.
+    `entries` has each log's known offsets in order, with the values that were seen at each. All
+    that was polled counts, since polls should be right in any case. What was sent counts if its
+    transaction must have committed. `indexes` says where among the entries each value is.
     """
 
     def __init__(self, txns: Sequence[Txn]) -> None:
         self.txns = txns
-        self.by_call = {id(txn.call): txn for txn in txns}
-        self.writer: dict[Message, Txn] = {}
+        self.writer = {message: txn for txn in txns for message in _messages(txn.sent)}
         self.readers: dict[Message, Txn] = {}  # the first that polled it and came out ok
         for txn in txns:
-            self.writer |= {(key, v): txn for key, sent in txn.sent.items() for _, v in sent}
-            if txn.call.is_ok:
-                for key, pairs in txn.polled.items():
-                    for _, value in pairs:
-                        self.readers.setdefault((key, value), txn)
-        self.offsets: dict[str, dict[int, dict[Hashable, None]]] = defaultdict(dict)
+            for message in _messages(txn.polled) if txn.call.is_ok else ():
+                self.readers.setdefault(message, txn)
+        seen: dict[str, dict[int, dict[Hashable, None]]] = defaultdict(dict)
         for txn in txns:
-            parts = [txn.polled, txn.sent] if self.is_committed(txn) else [txn.polled]
-            for key, pairs in ((key, pairs) for part in parts for key, pairs in part.items()):
+            sent = txn.sent if self.is_committed(txn) else {}
+            for key, pairs in (*txn.polled.items(), *sent.items()):
                 for offset, value in pairs:
                     if offset is not None:
-                        self.offsets[key].setdefault(offset, {})[value] = None
+                        seen[key].setdefault(offset, {})[value] = None
+        self.entries = {key: [(o, [*log[o]]) for o in sorted(log)] for key, log in seen.items()}
+        self.indexes: dict[str, dict[Hashable, list[int]]] = defaultdict(dict)
+        self.place: dict[Message, int] = {}  # the last index at which it is the first value
+        for key, log in self.entries.items():
+            for index, (_, values) in enumerate(log):
+                self.place[key, values[0]] = index
+                for value in values:
+                    self.indexes[key].setdefault(value, []).append(index)
 
     def is_committed(self, txn: Txn) -> bool:
-        """Whether a transaction must have taken effect."""
-        return txn.call.is_ok or (
-            txn.call.is_unsure
-            and any((key, v) in self.readers for key, sent in txn.sent.items() for _, v in sent)
-        )
-
-    @cached_property
-    def order(self) -> dict[str, list[Hashable]]:
-        """The messages of each log in order, one for each offset that is known."""
-        return {
-            key: [next(iter(log[offset])) for offset in sorted(log)]
-            for key, log in self.offsets.items()
-        }
-
-    @cached_property
-    def place(self) -> dict[Message, int]:
-        """Where each message is in `order`, the last time."""
-        return {(key, v): i for key, log in self.order.items() for i, v in enumerate(log)}
-
-    def step(self, key: str, one: Hashable, other: Hashable) -> int:
-        """How many places further a message is than another; 1 where that is not known."""
-        i, j = self.place.get((key, one)), self.place.get((key, other))
-        return 1 if i is None or j is None else j - i
+        """Whether a transaction must have taken effect: it was told so, or something that it sent
+        was polled."""
+        is_seen = txn.call.is_unsure and any(sent in self.readers for sent in _messages(txn.sent))
+        return txn.call.is_ok or is_seen
 
 
 # The errors. Each function finds one kind, or two that differ in a sign.
@@ -271,9 +262,8 @@ def _error(name: str, key: str, txns: Sequence[Txn], text: str, **detail: Any) -
 
 
 def _inconsistent(logs: Logs) -> Iterator[Error]:
-    for key, log in logs.offsets.items():
-        for index, offset in enumerate(sorted(log)):
-            values = list(log[offset])
+    for key, log in logs.entries.items():
+        for index, (offset, values) in enumerate(log):
             if len(values) > 1:
                 text = f"offset {offset} of log {key} has {' and '.join(map(str, values[:3]))}"
                 both = _who_told(logs, key, values[:2])
@@ -284,18 +274,15 @@ def _inconsistent(logs: Logs) -> Iterator[Error]:
 def _who_told(logs: Logs, key: str, values: Iterable[Hashable]) -> list[Txn]:
     """One transaction for each of these messages, without those that are there twice."""
     both = [logs.writer.get((key, value)) or logs.readers.get((key, value)) for value in values]
-    told = {id(txn): txn for txn in both if txn is not None}
-    return list(told.values()) or [txn for txn in logs.txns if key in txn.polled][:1]
+    told = dict.fromkeys(filter(None, both))
+    return list(told) or [txn for txn in logs.txns if key in txn.polled][:1]
 
 
 def _duplicates(logs: Logs) -> Iterator[Error]:
-    for key, log in logs.offsets.items():
-        places: dict[Hashable, list[int]] = defaultdict(list)
-        for offset in sorted(log):
-            for value in log[offset]:
-                places[value].append(offset)
-        for value, offsets in places.items():
-            if len(offsets) > 1:
+    for key, log in logs.entries.items():
+        for value, indexes in logs.indexes[key].items():
+            if len(indexes) > 1:
+                offsets = [log[index][0] for index in indexes]
                 text = f"{_message(key, value)} is at offsets {' and '.join(map(str, offsets[:3]))}"
                 known = {"value": value, "count": len(offsets), "offsets": offsets}
                 yield _error("duplicate", key, _who_told(logs, key, [value]), text, **known)
@@ -303,29 +290,19 @@ def _duplicates(logs: Logs) -> Iterator[Error]:
 
 def _lost(logs: Logs) -> Iterator[Error]:
     """Messages that nobody polled, though somebody polled a later one."""
-    polled: dict[str, list[Hashable]] = defaultdict(list)
-    for key, value in logs.readers:
-        polled[key].append(value)
-    for key, values in polled.items():
-        first: dict[Hashable, int] = {}
-        last: dict[Hashable, int] = {}
-        log = logs.offsets.get(key, {})
-        for index, offset in enumerate(sorted(log)):
-            for value in log[offset]:
-                first.setdefault(value, index)
-                last[value] = index
-        top = max((v for v in values if v in first), key=lambda v: first[v], default=None)
-        if top is None:
+    for key, polled in grouped(logs.readers, lambda message: message[0]).items():
+        indexes = logs.indexes[key]
+        first = {value: indexes[value][0] for _, value in polled if value in indexes}
+        if not first:
             continue
-        for value, index in last.items():
+        top = max(first, key=first.__getitem__)
+        reader = logs.readers[key, top]
+        for value, at in indexes.items():
             writer = logs.writer.get((key, value))
-            if index > first[top] or (key, value) in logs.readers or writer is None:
-                continue
-            if logs.is_committed(writer):
-                reader = logs.readers[key, top]
+            if at[-1] <= first[top] and value not in first and writer and logs.is_committed(writer):
                 text = f"nobody polled {_message(key, value)}, which {who(writer.call)} had sent, "
                 text += f"though {who(reader.call)} polled {wording.value(top)} after it"
-                detail = {"value": value, "index": first[value], "max-read-index": first[top]}
+                detail = {"value": value, "index": at[0], "max-read-index": first[top]}
                 yield _error("lost-write", key, (writer, reader), text, **detail)
 
 
@@ -347,70 +324,49 @@ def _within(logs: Logs) -> Iterator[Error]:
                 if verb == "poll" and key in txn.rebalanced:
                     continue
                 for (_, one), (_, other) in pairwise(pairs):
-                    yield from _step(logs, f"int-{{}}{verb}", key, (one, other), [txn])
+                    yield from _step(logs, verb, key, one, other, txn)
 
 
 def _step(
-    logs: Logs, name: str, key: str, values: tuple[Hashable, Hashable], txns: Sequence[Txn]
+    logs: Logs, verb: str, key: str, one: Hashable, other: Hashable, *txns: Txn
 ) -> Iterator[Error]:
-    """An error where the second message is not the next after the first."""
-    delta = logs.step(key, *values)
-    if delta == 1:
+    """An error where the other message is not the next after the one: within a transaction, or from
+    one to the next. From one transaction to the next, a producer may skip."""
+    i, j = logs.place.get((key, one)), logs.place.get((key, other))
+    inside = "int-" if len(txns) == 1 else ""
+    if i is None or j is None or j == i + 1 or (j > i and verb == "send" and not inside):
         return
-    verb = "polled" if name.endswith("poll") else "sent"
-    one, other = map(wording.value, values)
-    text = f"{who(txns[-1].call)} {verb} {other} of log {key} after {one}"
-    detail: dict[str, Any] = {"values": list(values), "delta": delta}
-    if delta < 1:
-        text += ", which comes later" if delta else ", once more"
-        yield _error(name.format("nonmonotonic-"), key, txns, text, **detail)
-        return
-    start = logs.place[key, values[0]] + 1
-    skipped = logs.order[key][start : start + min(delta - 1, LISTED)]
-    text += f", without {wording.value(skipped[0])}, which is between them"
-    name = f"{name.format('')}-skip"
-    yield _error(name, key, txns, text, **detail, skipped=skipped)
+    text = f"{who(txns[-1].call)} {'polled' if verb == 'poll' else 'sent'} {wording.value(other)} "
+    text += f"of log {key} after {wording.value(one)}"
+    detail: dict[str, Any] = {"values": [one, other], "delta": j - i}
+    if j <= i:
+        text += ", which comes later" if j < i else ", once more"
+        yield _error(f"{inside}nonmonotonic-{verb}", key, txns, text, **detail)
+    else:
+        skipped = [values[0] for _, values in logs.entries[key][i + 1 : min(j, i + 1 + LISTED)]]
+        text += f", without {wording.value(skipped[0])}, which is between them"
+        yield _error(f"{inside}{verb}-skip", key, txns, text, **detail, skipped=skipped)
 
 
-def _between(logs: Logs, calls: Sequence[Call], history: History) -> Iterator[Error]:
+def _between(logs: Logs, every: Sequence[Txn], history: History) -> Iterator[Error]:
     """What a process polled, or sent, that skips messages or goes back from one of its transactions
     to the next. Polls go on where the last that came out ok had ended; a new assignment keeps the
     keys that it names."""
-    polls: dict[Any, dict[str, Txn]] = defaultdict(dict)
-    sends: dict[Any, dict[str, Txn]] = defaultdict(dict)
-    for call in calls:
-        process = call.invoke.process
-        txn = logs.by_call.get(id(call))
-        if txn is None:
-            if call.completion is not None and not call.is_failed:
-                for last in (polls, sends):
-                    last[process] = _kept(last[process], call, history)
-            continue
-        for key, pairs in txn.polled.items():
-            before = polls[process].get(key)
-            if before is not None and pairs:
-                values = before.polled[key][-1][1], pairs[0][1]
-                yield from _step(logs, "{}poll", key, values, (before, txn))
-            if txn.call.is_ok and pairs:
-                polls[process][key] = txn
-        for key, pairs in txn.sent.items() if not txn.call.is_failed else ():
-            before = sends[process].get(key)
-            if before is not None and logs.step(key, before.sent[key][-1][1], pairs[0][1]) < 1:
-                values = before.sent[key][-1][1], pairs[0][1]
-                yield from _step(logs, "{}send", key, values, (before, txn))
-            sends[process][key] = txn
-
-
-def _kept(last: dict[str, Txn], call: Call, history: History) -> dict[str, Txn]:
-    """What is left of the last transactions by key after this operation, which may assign keys."""
-    if call.invoke.f == "crash":
-        return {}
-    if call.invoke.f not in ("assign", "subscribe"):
-        return last
-    if history.details.get(call.invoke.index, {}).get("seek-to-beginning?"):
-        return {}
-    keys = set(map(str, call.invoke.value or ()))
-    return {key: txn for key, txn in last.items() if key in keys}
+    ends: dict[Any, dict[tuple[str, str], tuple[Hashable, Txn]]] = defaultdict(dict)
+    for txn in every:
+        call, op = txn.call, txn.call.invoke
+        last = ends[op.process]  # by verb and key: the last message, and its transaction
+        if op.f in (*ASSIGNS, "crash") and call.completion is not None and not call.is_failed:
+            is_anew = op.f == "crash" or history.details.get(op.index, {}).get("seek-to-beginning?")
+            keys = set() if is_anew else set(txn.keys)
+            ends[op.process] = {at: end for at, end in last.items() if at[1] in keys}
+        for verb, parts in (("poll", txn.polled), ("send", {} if call.is_failed else txn.sent)):
+            for key, pairs in parts.items():
+                if pairs and (verb, key) in last:
+                    one, before = last[verb, key]
+                    yield from _step(logs, verb, key, one, pairs[0][1], before, txn)
+                if pairs and (call.is_ok or verb == "send"):
+                    last[verb, key] = pairs[-1][1], txn
 
 
 def _unseen(logs: Logs) -> Unseen:
@@ -422,21 +378,18 @@ def _unseen(logs: Logs) -> Unseen:
     return unseen
 
 
-def _emptied(logs: Logs, calls: Sequence[Call]) -> dict[str, Call]:
+def _emptied(every: Sequence[Txn]) -> dict[str, Call]:
     """By key the last poll of all processes to which it was assigned, if that got nothing at all.
     One that had subscribed tells nothing: others may have been given the key."""
     assigned: dict[Any, list[str]] = {}
-    last: dict[str, Call] = {}
-    for call in calls:
-        process = call.invoke.process
-        if call.invoke.f in ("assign", "subscribe"):
-            keys = call.invoke.value if call.is_ok and call.invoke.f == "assign" else None
-            assigned[process] = list(map(str, keys or ()))
-        elif call.invoke.f == "poll" and call.is_ok:
-            last |= dict.fromkeys(assigned.get(process, ()), call)
-    return {
-        key: call for key, call in last.items() if not any(logs.by_call[id(call)].polled.values())
-    }
+    last: dict[str, Txn] = {}
+    for txn in every:
+        op = txn.call.invoke
+        if op.f in ASSIGNS:
+            assigned[op.process] = txn.keys if txn.call.is_ok and op.f == "assign" else []
+        elif op.f == "poll" and txn.call.is_ok:
+            last |= dict.fromkeys(assigned.get(op.process, ()), txn)
+    return {key: txn.call for key, txn in last.items() if not any(txn.polled.values())}
 
 
 def _missing(unseen: Unseen, emptied: Mapping[str, Call]) -> Iterator[Error]:
@@ -456,80 +409,58 @@ def _cycles(logs: Logs) -> Iterator[Error]:
     """Transactions each of which polled from the one before, or was called after it had returned,
     in a circle. The times are a chain of nodes, a return each: who returns leads into it, and it
     leads to who is called next."""
+    import networkx as nx
+
     txns = [txn for txn in logs.txns if logs.is_committed(txn)]
-    number = {id(txn): i for i, txn in enumerate(txns)}
-    returned = sorted(
-        (i for i, t in enumerate(txns) if t.call.is_ok), key=lambda i: txns[i].call.end
-    )
-    times = [txns[i].call.end for i in returned]
-    count = len(txns)
-    pairs = {(i, count + place) for place, i in enumerate(returned)}
-    pairs |= {(count + place, count + place + 1) for place in range(len(returned) - 1)}
+    number, count = {txn: i for i, txn in enumerate(txns)}, len(txns)
+    returned = sorted((txn.call.end, i) for i, txn in enumerate(txns) if txn.call.is_ok)
+    pairs = {(i, count + place) for place, (_, i) in enumerate(returned)}
+    pairs |= set(pairwise(range(count, count + len(returned))))
     for i, txn in enumerate(txns):
-        place = bisect_left(times, txn.call.invoke.time)
-        if place:
+        if place := bisect_left(returned, (txn.call.invoke.time, 0)):
             pairs.add((count + place - 1, i))
-        for key, polled in txn.polled.items() if txn.call.is_ok else ():
-            writers = (logs.writer.get((key, value)) for _, value in polled)
-            pairs |= {
-                (number[id(w)], i)
-                for w in writers
-                if w is not None and id(w) in number and w is not txn
-            }
+        writers = map(logs.writer.get, _messages(txn.polled) if txn.call.is_ok else ())
+        pairs |= {(number[w], i) for w in writers if w in number and w is not txn}
     graph = nx.DiGraph(sorted(pairs))
     for group in nx.strongly_connected_components(graph):
         if len(group) == 1:
             continue
-        around = _around(graph, group)
-        circle = [txns[i] for i in around if i < count]
-        name = "G1c-realtime" if len(circle) < len(around) else "G1c"
-        kinds = tuple(
-            "wr" if (number[id(one)], number[id(other)]) in pairs else "rt"
-            for one, other in pairwise([*circle, circle[0]])
-        )
+        start = min(group)  # a shortest cycle through the first transaction
+        tree = nx.bfs_tree(graph.subgraph(group), start)  # its nodes are in order, nearest first
+        around = nx.shortest_path(tree, start, next(v for v in tree if (v, start) in pairs))
+        ids = [i for i in around if i < count]
+        name = "G1c-realtime" if len(ids) < len(around) else "G1c"
+        kinds = tuple("wr" if pair in pairs else "rt" for pair in pairwise([*ids, start]))
+        circle = [txns[i] for i in ids]
         names = ", ".join(who(txn.call) for txn in circle)
         text = f"{names}: each polled from the one before or began after it, in a circle"
-        error = _error(name, next(iter(circle[0].sent), ""), circle, text)
-        yield replace(error, edges=kinds)
-
-
-def _around(graph: nx.DiGraph[int], group: set[int]) -> list[int]:
-    """A shortest cycle through the first transaction of a strongly connected group."""
-    start = min(group)
-    tree = nx.bfs_tree(graph.subgraph(group), start)  # its nodes are in order, the nearest first
-    last = next(node for node in tree if graph.has_edge(node, start))
-    return list(nx.shortest_path(tree, start, last))
+        yield replace(_error(name, next(iter(circle[0].sent), ""), circle, text), edges=kinds)
 
 
 # Lag: for how long a log had had a newer message than a process had polled.
 
 
-def _worst_lag(logs: Logs, calls: Sequence[Call]) -> dict[str, Any]:
+def _worst_lag(every: Sequence[Txn]) -> dict[str, Any]:
+    txns = sorted((txn for txn in every if not txn.call.is_failed), key=lambda txn: txn.call.end)
     tops: dict[str, list[tuple[int, int]]] = defaultdict(list)  # each new highest offset, its time
-    for txn in sorted((t for t in logs.txns if not t.call.is_failed), key=lambda t: t.call.end):
+    for txn in txns:
         for key, offset in _highest(txn).items():
             if not tops[key] or offset > tops[key][-1][0]:
                 tops[key].append((offset, txn.call.end))
     worst: dict[str, Any] = {"time": 0, "lag": 0}
     reached: dict[Any, dict[str, int]] = defaultdict(dict)
-    for call in by_end(calls):
-        process, asked = call.invoke.process, logs.by_call.get(id(call))
-        if not call.is_ok:
-            continue
-        if call.invoke.f in ("assign", "subscribe"):
-            known, keys = reached[process], map(str, call.invoke.value or ())
-            is_assigned = call.invoke.f == "assign"
-            reached[process] = {key: known.get(key, -1) for key in keys if is_assigned}
-        elif asked is not None and call.invoke.f != "send":
-            for key, offset in _highest(asked).items():
-                reached[process][key] = max(offset, reached[process].get(key, -1))
-            for key, offset in reached[process].items():
+    for txn in txns:
+        op, known = txn.call.invoke, reached[txn.call.invoke.process]
+        if txn.call.is_ok and op.f in ASSIGNS:
+            reached[op.process] = {key: known.get(key, -1) for key in txn.keys if op.f == "assign"}
+        elif txn.call.is_ok and op.f in ("poll", "txn"):
+            known |= {key: max(top, known.get(key, -1)) for key, top in _highest(txn).items()}
+            for key, offset in known.items():
                 newer = bisect_left(tops[key], (offset + 1, 0))
-                if newer < len(tops[key]):
-                    lag = call.invoke.time - tops[key][newer][1]
-                    if lag > worst["lag"] * SECOND:
-                        at = call.invoke.time / SECOND
-                        worst = {"time": at, "process": process, "key": key, "lag": lag / SECOND}
+                lag = op.time - tops[key][newer][1] if newer < len(tops[key]) else 0
+                if lag > worst["lag"] * SECOND:
+                    at = op.time / SECOND
+                    worst = {"time": at, "process": op.process, "key": key, "lag": lag / SECOND}
     return worst
 
 

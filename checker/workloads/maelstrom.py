@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from weaklink.checker.calls import answered, calls_of
 from weaklink.checker.spans import runs
 from weaklink.checker.violation import Rule, Violation, result_of, who
-from weaklink.checker.workloads.judge import OfKey, amount, judge
+from weaklink.checker.workloads.judge import KeyByKey, OfKey, amount
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness.contracts.checker import VALID, Budget, Result
 from weaklink.harness.history import Call, History
@@ -56,26 +56,23 @@ class OkFraction:
         return result_of(history, [Violation(Rule("too few ok", said), cause)], data)
 
 
-class Echo:
+class Echo(KeyByKey):
     """The workload `echo`: invalid where an answer is not what was said."""
 
     name = "echo"
+    fs = ("echo",)
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data`: how many `errors` there are."""
-        return judge(history, budget, ("echo",), _echoes)
-
-
-def _echoes(calls: Sequence[Call]) -> OfKey:
-    heard = answered(calls, "echo")
-    wrong = [call for call in heard if call.result != call.invoke.value]
-    data = {"errors": len(wrong)}
-    if not wrong:
-        return OfKey(data, lacks=None if heard else "nothing was echoed")
-    first = wrong[0]
-    text = f"{who(first)} said {first.invoke.value!r} and heard {first.result!r}"
-    said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
-    return OfKey(data, Violation(Rule("wrong echo", said), text, first))
+        heard = answered(calls, "echo")
+        wrong = [call for call in heard if call.result != call.invoke.value]
+        data = {"errors": len(wrong)}
+        if not wrong:
+            return OfKey(data, lacks=None if heard else "nothing was echoed")
+        first = wrong[0]
+        text = f"{who(first)} said {first.invoke.value!r} and heard {first.result!r}"
+        said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
+        return OfKey(data, Violation(Rule("wrong echo", said), text, first))
 
 
 class Broadcast(EveryRead):
@@ -94,7 +91,7 @@ class Broadcast(EveryRead):
         return replace(result, data=result.data | {"statement": said})
 
 
-class LastSum:
+class LastSum(KeyByKey):
     """The workloads `g-counter` and `pn-counter`: `add` an amount; `read`, answered the sum.
 
     Only the last reads are judged, those that ask a node by its name: each is the sum of all that
@@ -102,32 +99,29 @@ class LastSum:
     """
 
     name = "counter"
+    fs = ("add", "read")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data`: the `acceptable` sums as ranges [lowest, highest], and the last reads that are
         `errors`."""
-        return judge(history, budget, ("add", "read"), _last_sums)
-
-
-def _last_sums(calls: Sequence[Call]) -> OfKey:
-    adds = calls_of(calls, "add")
-    known = sum(amount(call.invoke) for call in adds if call.is_ok)
-    open_ = [amount(call.invoke) for call in adds if call.is_unsure]
-    lowest, sums = known, 1  # bit i: lowest + i may be the sum
-    for more in open_:
-        sums |= sums << abs(more)
-        lowest += min(more, 0)
-    possible = {lowest + i for i in range(sums.bit_length()) if sums >> i & 1}
-    last = [call for call in answered(calls, "read") if call.invoke.node is not UNSET]
-    wrong = [call for call in last if amount(call.last) not in possible]
-    data = {
-        "acceptable": [list(run) for run in runs(possible)],
-        "errors": [[call.last.node, call.result] for call in wrong],
-    }
-    if not wrong:
-        return OfKey(data, lacks=None if last else "nobody read the counter at the end")
-    first = wrong[0]
-    ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
-    text = f"{first.last.node} answered {first.result} at the end, and the sum is {ranges}"
-    said = f"the counter ended at {first.result}, but the additions come to {ranges}"
-    return OfKey(data, Violation(Rule("wrong sum", said), text, first))
+        adds = calls_of(calls, "add")
+        known = sum(amount(call.invoke) for call in adds if call.is_ok)
+        open_ = [amount(call.invoke) for call in adds if call.is_unsure]
+        lowest, sums = known, 1  # bit i: lowest + i may be the sum
+        for more in open_:
+            sums |= sums << abs(more)
+            lowest += min(more, 0)
+        possible = {lowest + i for i in range(sums.bit_length()) if sums >> i & 1}
+        last = [call for call in answered(calls, "read") if call.invoke.node is not UNSET]
+        wrong = [call for call in last if amount(call.last) not in possible]
+        data = {
+            "acceptable": [list(run) for run in runs(possible)],
+            "errors": [[call.last.node, call.result] for call in wrong],
+        }
+        if not wrong:
+            return OfKey(data, lacks=None if last else "nobody read the counter at the end")
+        first = wrong[0]
+        ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
+        text = f"{first.last.node} answered {first.result} at the end, and the sum is {ranges}"
+        said = f"the counter ended at {first.result}, but the additions come to {ranges}"
+        return OfKey(data, Violation(Rule("wrong sum", said), text, first))

@@ -10,9 +10,8 @@ from msgspec import Struct
 from weaklink.checker.calls import greatest_before, number
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import OfKey, judge
+from weaklink.checker.workloads.judge import KeyByKey, OfKey
 from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
 STUCK = 20  # acquires that are refused one after the other
@@ -30,7 +29,7 @@ class Held(Struct, frozen=True):
         return self.acquire.end
 
 
-class Mutex:
+class Mutex(KeyByKey):
     """The checker `mutex`: `acquire`, answered a token or nothing, then `work` and `release`.
 
     Invalid where two processes held a lock at one time: from the answer to an acquire until the
@@ -44,18 +43,16 @@ class Mutex:
     """
 
     name = "mutex"
+    fs = ("acquire", "work", "release")
 
     def __init__(self, lease: Nanos | None = None, *, sessions: bool = False) -> None:
         self._lease, self._sessions = lease, sessions
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` counts locks that were acquired, those that were while another held them, and
         tokens that did not grow."""
-        return judge(history, budget, ("acquire", "work", "release"), self._judge)
-
-    def _judge(self, calls: Sequence[Call]) -> OfKey:
         held = sorted(self._held(calls), key=lambda one: one.since)
-        twice = list(_overlapping(held))
+        twice = _overlapping(held)
         old = _not_grown([one.acquire for one in held])
         data = {"acquired": len(held), "two-holders": len(twice), "old-tokens": len(old)}
         if twice:
@@ -122,27 +119,23 @@ def _overlapping(held: Sequence[Held]) -> list[tuple[Held, Held]]:
 
 def _not_grown(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
     """Acquires with a token that another had been given before, or a higher one."""
-    told = [call for call in acquires if _token(call) is not None]
-    greatest = greatest_before(told, lambda call: _token(call) or 0)
-    first: dict[int | None, Call] = {}
+    told = [call for call in acquires if number(call.result) is not None]
+    greatest = greatest_before(told, lambda call: call.result)
+    first: dict[int, Call] = {}
     pairs = []
     for call in told:
         before = greatest(call)
-        if before is None or (_token(before) or 0) < (_token(call) or 0):
-            before = first.get(_token(call))
+        if before is None or before.result < call.result:
+            before = first.get(call.result)
         if before is not None:
             pairs.append((before, call))
-        first.setdefault(_token(call), call)
+        first.setdefault(call.result, call)
     return pairs
 
 
-def _token(acquire: Call) -> int | None:
-    return number(acquire.result)
-
-
 def _stale(before: Call, call: Call, count: int) -> Violation:
-    text = f"{who(call)} got the lock with token {_token(call)}, after {who(before)} had got it "
-    text += f"with {_token(before)}" + in_all(count, "such tokens")
+    text = f"{who(call)} got the lock with token {call.result}, after {who(before)} had got it "
+    text += f"with {before.result}" + in_all(count, "such tokens")
     edges = (edge(before, call, "rt"), edge(call, before, "order", "its token is no higher"))
-    said = f"the lock gave out the fencing token {_token(call)} after {_token(before)}"
+    said = f"the lock gave out the fencing token {call.result} after {before.result}"
     return Violation(Rule("old token", said), text, call, (before,), edges)

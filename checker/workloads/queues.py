@@ -4,23 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Sequence
-from functools import partial
 from typing import Any
 
-from weaklink.checker.calls import answered, by_end, calls_of
+from weaklink.checker.calls import answered, by_end, calls_of, grouped
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import OfKey, element, elements, in_order, judge
+from weaklink.checker.workloads.judge import KeyByKey, OfKey, element, elements, in_order
 from weaklink.harness import wording
-from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 
-FS = ("enqueue", "dequeue", "drain")
 EMPTY = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
 
 Taken = tuple[Hashable, Call]
 
 
-class TotalQueue:
+class TotalQueue(KeyByKey):
     """The workload `total-queue`: `enqueue` a value; `dequeue`, answered one, or null; `drain`,
     answered all that is left.
 
@@ -32,50 +29,47 @@ class TotalQueue:
     """
 
     name = "total-queue"
+    fs = ("enqueue", "dequeue", "drain")
 
     def __init__(self, *, duplicates: bool = True) -> None:
         self._duplicates = duplicates
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` has each kind of values, and their counts."""
-        return judge(history, budget, FS, partial(_total, duplicates=self._duplicates))
-
-
-def _total(calls: Sequence[Call], *, duplicates: bool) -> OfKey:
-    enqueues = calls_of(calls, "enqueue")
-    acked = answered(enqueues, "enqueue")
-    tried = Counter(element(call.invoke.value) for call in enqueues)
-    added = Counter(element(call.invoke.value) for call in acked)
-    taken = _taken(calls)
-    out = Counter(value for value, _ in taken)
-    known = Counter({value: n for value, n in out.items() if value in tried})
-    lost = added - out
-    kinds = {
-        "ok": out & tried,
-        "lost": lost,
-        "unexpected": out - known,
-        "duplicated": known - tried,
-        "recovered": (out & tried) - added,
-    }
-    data: dict[str, Any] = {"attempt-count": len(enqueues), "acknowledged-count": len(acked)}
-    data |= {f"{name}-count": some.total() for name, some in kinds.items()}
-    data |= {name: in_order(some.elements()) for name, some in kinds.items() if name != "ok"}
-    for value, take in taken:
-        if value not in tried:
-            text = f"{who(take)} took {wording.value(value)}, which nobody had tried to put in"
-            return OfKey(data, Violation(_strange("unexpected value", value), text, take))
-    if kinds["duplicated"] and not duplicates:
-        return OfKey(data, _twice(kinds["duplicated"], taken))
-    if not lost:
-        return OfKey(data, lacks=None if acked else "nothing was put in")
-    if lacks := _may_be_elsewhere(lost.total(), calls, max(call.end for call in acked)):
-        return OfKey(data, lacks=lacks)
-    unsure = [call for call in calls if call.invoke.f == "dequeue" and call.is_unsure]
-    named = [element(call.result) for call in unsure if call.result is not None]
-    lost -= Counter(named)
-    if lost.total() <= len(unsure) - len(named):
-        return OfKey(data)
-    return OfKey(data, _lost(lost, acked, calls))
+        enqueues = calls_of(calls, "enqueue")
+        acked = answered(enqueues, "enqueue")
+        tried = Counter(element(call.invoke.value) for call in enqueues)
+        added = Counter(element(call.invoke.value) for call in acked)
+        taken = _taken(calls)
+        out = Counter(value for value, _ in taken)
+        known = Counter({value: n for value, n in out.items() if value in tried})
+        lost = added - out
+        kinds = {
+            "ok": out & tried,
+            "lost": lost,
+            "unexpected": out - known,
+            "duplicated": known - tried,
+            "recovered": (out & tried) - added,
+        }
+        data: dict[str, Any] = {"attempt-count": len(enqueues), "acknowledged-count": len(acked)}
+        data |= {f"{name}-count": some.total() for name, some in kinds.items()}
+        data |= {name: in_order(some.elements()) for name, some in kinds.items() if name != "ok"}
+        for value, take in taken:
+            if value not in tried:
+                text = f"{who(take)} took {wording.value(value)}, which nobody had tried to put in"
+                return OfKey(data, Violation(_strange("unexpected value", value), text, take))
+        if kinds["duplicated"] and not self._duplicates:
+            return OfKey(data, _twice(kinds["duplicated"], taken))
+        if not lost:
+            return OfKey(data, lacks=None if acked else "nothing was put in")
+        if lacks := _may_be_elsewhere(lost.total(), calls, max(call.end for call in acked)):
+            return OfKey(data, lacks=lacks)
+        unsure = [call for call in calls if call.invoke.f == "dequeue" and call.is_unsure]
+        named = [element(call.result) for call in unsure if call.result is not None]
+        lost -= Counter(named)
+        if lost.total() <= len(unsure) - len(named):
+            return OfKey(data)
+        return OfKey(data, _lost(lost, acked, calls))
 
 
 def _taken(calls: Sequence[Call]) -> list[Taken]:
@@ -133,7 +127,7 @@ def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call])
     return Violation(Rule("lost value", said), text, last, (put,), edges, lost=put)
 
 
-class UnorderedQueue:
+class UnorderedQueue(KeyByKey):
     """The workload `unordered-queue`: operations as in `total-queue`.
 
     Invalid where something comes out that was not in: each value as often as it was put in, from
@@ -141,28 +135,21 @@ class UnorderedQueue:
     """
 
     name = "unordered-queue"
+    fs = TotalQueue.fs
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` has what is left at the end, `final-queue`; or the `error`, as Jepsen has it."""
-        return judge(history, budget, FS, _unordered)
-
-
-def _unordered(calls: Sequence[Call]) -> OfKey:
-    puts = [call for call in calls if call.invoke.f == "enqueue" and not call.is_failed]
-    inside: Counter[Hashable] = Counter()
-    taken = _taken(calls)
-    place = 0
-    for value, take in taken:
-        while place < len(puts) and puts[place].invoke.time <= take.end:
-            inside[element(puts[place].invoke.value)] += 1
-            place += 1
-        if not inside[value]:
-            return OfKey({"error": f"can't dequeue {value}"}, _nowhere(value, take, calls, taken))
-        inside[value] -= 1
-    for put in puts[place:]:
-        inside[element(put.invoke.value)] += 1
-    data = {"final-queue": in_order(inside.elements())}
-    return OfKey(data, lacks=None if taken else "nothing was taken out")
+        puts = [call for call in calls_of(calls, "enqueue") if not call.is_failed]
+        called = grouped(puts, lambda put: element(put.invoke.value))
+        taken, out = _taken(calls), Counter[Hashable]()
+        for value, take in taken:
+            some = called.get(value, [])
+            if out[value] == len(some) or some[out[value]].invoke.time > take.end:
+                wrong = _nowhere(value, take, calls, taken)
+                return OfKey({"error": f"can't dequeue {value}"}, wrong)
+            out[value] += 1
+        data = {"final-queue": in_order(v for v, some in called.items() for _ in some[out[v] :])}
+        return OfKey(data, lacks=None if taken else "nothing was taken out")
 
 
 def _nowhere(

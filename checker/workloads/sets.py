@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Hashable, Iterable, Sequence
 from math import floor
 from typing import Any
 
@@ -14,19 +13,17 @@ from msgspec.structs import replace
 from weaklink.checker.calls import answered, by_end, calls_of, when_called
 from weaklink.checker.spans import runs
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import OfKey, element, elements, in_order, judge, shown
+from weaklink.checker.workloads.judge import KeyByKey, OfKey, element, elements, in_order, shown
 from weaklink.harness import wording
-from weaklink.harness.contracts.checker import Budget, Result
 from weaklink.harness.history import Call, History
 from weaklink.harness.readers import edn
 
-FS = ("add", "read")
 POINTS = (0, 0.5, 0.95, 0.99, 1)  # of a distribution of latencies
 WORST = 8  # stale elements that are told with their operations
 MS = 1_000_000
 
 
-class LastRead:
+class LastRead(KeyByKey):
     """The workload `set`: `add` an element; a last `read`, answered all of them.
 
     Invalid where the last read lacks what had been acknowledged before it was called, or has what
@@ -34,40 +31,36 @@ class LastRead:
     """
 
     name = "set"
+    fs = ("add", "read")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data` has each kind of elements as a count, and as intervals in the way of Jepsen."""
-        return judge(history, budget, FS, _last_read)
-
-
-def _last_read(calls: Sequence[Call]) -> OfKey:
-    adds = {element(call.invoke.value) for call in calls if call.invoke.f == "add"}
-    acked = {element(call.invoke.value): call for call in answered(calls, "add")}
-    reads = answered(calls, "read")
-    if not reads:
-        counts = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
-        return OfKey(counts, lacks="the set was never read")
-    last = max(reads, key=lambda call: call.end)
-    seen = set(elements(last))
-    lost = [e for e, add in acked.items() if e not in seen and _is_over(add, last)]
-    kinds = {
-        "ok": seen & adds,
-        "lost": lost,
-        "unexpected": seen - adds,
-        "recovered": (seen & adds) - acked.keys(),
-    }
-    data: dict[str, Any] = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
-    data |= {f"{name}-count": len(some) for name, some in kinds.items()}
-    data |= {name: intervals(some) for name, some in kinds.items()}
-    if lost:
-        rule = Rule("lost element", f"{len(lost):,} of {len(acked):,} acknowledged elements lost")
-        add = acked[lost[0]]
-        return OfKey(data, replace(_absent(rule, last, lost, add, len(lost)), lost=add))
-    if kinds["unexpected"]:
-        text = f"{who(last)} read what nobody had tried to add: {_few(kinds['unexpected'])}"
-        said = f"the set holds {_few(kinds['unexpected'])}, which nobody had added"
-        return OfKey(data, Violation(Rule("unexpected element", said), text, last))
-    return OfKey(data)
+        adds = {element(call.invoke.value) for call in calls if call.invoke.f == "add"}
+        acked = {element(call.invoke.value): call for call in answered(calls, "add")}
+        reads = answered(calls, "read")
+        data: dict[str, Any] = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
+        if not reads:
+            return OfKey(data, lacks="the set was never read")
+        last = max(reads, key=lambda call: call.end)
+        seen = set(elements(last))
+        lost = [e for e, add in acked.items() if e not in seen and _is_over(add, last)]
+        kinds = {
+            "ok": seen & adds,
+            "lost": lost,
+            "unexpected": seen - adds,
+            "recovered": (seen & adds) - acked.keys(),
+        }
+        data |= {f"{name}-count": len(some) for name, some in kinds.items()}
+        data |= {name: intervals(some) for name, some in kinds.items()}
+        if lost:
+            said = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
+            rule, add = Rule("lost element", said), acked[lost[0]]
+            return OfKey(data, replace(_absent(rule, last, lost, add, len(lost)), lost=add))
+        if kinds["unexpected"]:
+            text = f"{who(last)} read what nobody had tried to add: {_few(kinds['unexpected'])}"
+            said = f"the set holds {_few(kinds['unexpected'])}, which nobody had added"
+            return OfKey(data, Violation(Rule("unexpected element", said), text, last))
+        return OfKey(data)
 
 
 def _is_over(call: Call, other: Call) -> bool:
@@ -90,7 +83,7 @@ def intervals(values: Collection[Any]) -> str:
     return f"#{{{' '.join(texts)}}}"
 
 
-class EveryRead:
+class EveryRead(KeyByKey):
     """The workload `set-full`: `add` an element; `read` at any time, answered all of them.
 
     An element is known from when its add or a read with it returned. It is lost where the latest
@@ -100,16 +93,38 @@ class EveryRead:
     """
 
     name = "set-full"
+    fs = ("add", "read")
 
     def __init__(self, linearizable: Any = False) -> None:
         if linearizable not in (True, False, "linearizable"):
             raise ValueError(f"expected linearizable, not {linearizable!r}")
         self._linearizable = bool(linearizable)
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
         """`data`: elements that are stable, lost, stale, or never read, with latencies in ms."""
-        judge_key = partial(_every_read, linearizable=self._linearizable, timed=history.timed)
-        return judge(history, budget, FS, judge_key)
+        attempted = _elements(calls)
+        by_outcome: dict[str, list[Element]] = {"stable": [], "lost": [], "never-read": []}
+        for one in attempted:
+            by_outcome[one.outcome].append(one)
+        stable, lost = by_outcome["stable"], by_outcome["lost"]
+        stale = [one for one in stable if one.is_missed]
+        repeated = _repeated(calls)
+        data: dict[str, Any] = {"attempt-count": len(attempted)}
+        for name, some in (by_outcome | {"stale": stale}).items():
+            data[f"{name}-count"] = len(some)
+            if name != "stable":
+                data[name] = in_order(one.value for one in some)
+        data["duplicated-count"] = len(repeated)
+        data["duplicated"] = {str(value): times for value, times in repeated.items()}
+        worst = sorted(stale, key=lambda one: -one.latency)[:WORST]
+        data["worst-stale"] = [_shown(one) for one in worst]
+        if history.timed:
+            data |= {"stable-latencies": _quantiles(stable), "lost-latencies": _quantiles(lost)}
+        if lost or (stale and self._linearizable):
+            return OfKey(data, _missed(lost or worst, len(lost or stale), attempted))
+        if repeated:
+            return OfKey(data, _twice(calls, repeated))
+        return OfKey(data, lacks=None if stable else "no read shows what was added")
 
 
 class Element(Struct):
@@ -117,9 +132,9 @@ class Element(Struct):
     reads with and without it, by when they were called."""
 
     value: Any
-    known: Call | None
-    present: Call | None
-    absent: Call | None
+    known: Call | None = None
+    present: Call | None = None
+    absent: Call | None = None
 
     @property
     def outcome(self) -> str:
@@ -144,37 +159,11 @@ class Element(Struct):
         return max(0, last.invoke.time + 1 - self.known.end) // MS
 
 
-def _every_read(calls: Sequence[Call], *, linearizable: bool, timed: bool) -> OfKey:
-    attempted = _elements(calls)
-    by_outcome: dict[str, list[Element]] = {"stable": [], "lost": [], "never-read": []}
-    for one in attempted:
-        by_outcome[one.outcome].append(one)
-    stable, lost = by_outcome["stable"], by_outcome["lost"]
-    stale = [one for one in stable if one.is_missed]
-    repeated = _repeated(calls)
-    data: dict[str, Any] = {"attempt-count": len(attempted)}
-    for name, some in (by_outcome | {"stale": stale}).items():
-        data[f"{name}-count"] = len(some)
-        if name != "stable":
-            data[name] = in_order(one.value for one in some)
-    data |= {"duplicated-count": len(repeated), "duplicated": {str(v): n for v, n in repeated}}
-    worst = sorted(stale, key=lambda one: -one.latency)[:WORST]
-    data["worst-stale"] = [_shown(one) for one in worst]
-    if timed:
-        data |= {f"{name}-latencies": _quantiles(by_outcome[name]) for name in ("stable", "lost")}
-    if lost or (stale and linearizable):
-        return OfKey(data, _missed(lost or worst, len(lost or stale), attempted))
-    if repeated:
-        return OfKey(data, _twice(calls, repeated))
-    return OfKey(data, lacks=None if stable else "no read shows what was added")
-
-
 def _elements(calls: Sequence[Call]) -> list[Element]:
-    """All elements that somebody tried to add. Only what changes from read to read is looked at."""
+    """All elements that somebody tried to add."""
     attempted: dict[Hashable, Element] = {}
     for call in calls_of(calls, "add"):
-        value = call.invoke.value
-        attempted.setdefault(element(value), Element(value, None, None, None))
+        attempted.setdefault(element(call.invoke.value), Element(call.invoke.value))
     for add in by_end(answered(calls, "add")):
         added = attempted[element(add.invoke.value)]
         added.known = added.known or add
@@ -186,41 +175,26 @@ def _elements(calls: Sequence[Call]) -> list[Element]:
             if one is not None and (one.known is None or read.end < one.known.end):
                 one.known = read
         seen |= fresh
-    last: Call | None = None
-    current: set[Hashable] = set()
-    for read in sorted(reads, key=when_called):
+    # From the last read backwards, each element only until it was found present, or absent.
+    never_present, never_absent = set(attempted), set(attempted)
+    for read in sorted(reads, key=when_called, reverse=True):
         now = set(elements(read))
-        _leave_off(attempted, current - now, now - current, last)
-        last, current = read, now
-    _leave_off(attempted, current, attempted.keys() - current, last)
+        for value in never_present & now:
+            attempted[value].present = read
+        for value in never_absent - now:
+            attempted[value].absent = read
+        never_present -= now
+        never_absent &= now
     return list(attempted.values())
 
 
-def _leave_off(
-    attempted: Mapping[Hashable, Element],
-    present: Iterable[Hashable],
-    absent: Iterable[Hashable],
-    last: Call | None,
-) -> None:
-    """Keep the last read in which these elements were present, and those absent."""
-    for value in present:
-        if value in attempted:
-            attempted[value].present = last
-    for value in absent:
-        if value in attempted:
-            attempted[value].absent = last
-
-
-def _repeated(calls: Sequence[Call]) -> list[tuple[Hashable, int]]:
+def _repeated(calls: Sequence[Call]) -> Counter[Hashable]:
     """Elements that some read has more than once, with the most times."""
-    most: dict[Hashable, int] = {}
-    for read in answered(calls, "read"):
-        values = elements(read)
+    most = Counter[Hashable]()
+    for values in map(elements, answered(calls, "read")):
         if len(values) > len(set(values)):
-            for value, times in Counter(values).items():
-                if times > 1:
-                    most[value] = max(times, most.get(value, 0))
-    return list(most.items())
+            most |= Counter({value: n for value, n in Counter(values).items() if n > 1})
+    return most
 
 
 def _quantiles(some: Iterable[Element]) -> dict[str, int]:
@@ -264,11 +238,11 @@ def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call, count: i
     return Violation(rule, text, read, (known,), edges)
 
 
-def _twice(calls: Sequence[Call], repeated: Sequence[tuple[Hashable, int]]) -> Violation:
-    value = repeated[0][0]
+def _twice(calls: Sequence[Call], repeated: Collection[Hashable]) -> Violation:
+    value = next(iter(repeated))
     read = next(r for r in answered(calls, "read") if Counter(elements(r))[value] > 1)
     text = f"{who(read)} read {wording.value(value)} more than once"
-    said = f"a read returned {_few([value for value, _ in repeated])} more than once"
+    said = f"a read returned {_few(repeated)} more than once"
     more = in_all(len(repeated), "such elements")
     return Violation(Rule("duplicate", said), text + more, read)
 
