@@ -26,8 +26,8 @@ from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
 
 STRICTEST = "strict serializable"  # the level that is asked for where none is named
-WAYS = 200  # that are tried, to take the reads that may be of a first value
-MOST = 50  # transactions that a proof needs, beyond which no smaller one is looked for
+WAYS = 200  # ways that are tried to take the reads that may be of a first value
+MOST = 50  # a proof that needs more transactions than this is not made any smaller
 
 # Reads that show no one version of their key: with them, there would be cycles that say the same.
 TORN = ("unrepeatable", "duplicate-elements", "incompatible-order")

@@ -226,7 +226,8 @@ class _Reader:
         self._whole(whole, size)
         self._writes(*self._elements(mixed, parts.size))  # they may still show a phantom
         last, is_odd = self._last(reads, size[reads])
-        # Where that is allowed, such a list comes twice: also up to its last sound element.
+        # Where anomalies are allowed, a list that ends with what nobody else committed comes twice:
+        # also with the last element that somebody did.
         odd = np.flatnonzero(is_odd & parts.is_lenient)
         left = size[reads[odd]]
         while (sound := self._last(reads[odd], left))[1].any():

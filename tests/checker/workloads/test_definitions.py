@@ -37,7 +37,8 @@ def check(folder: Path, model: str, *ops: str, split_key: bool = False) -> Resul
     path.write_text("\n".join(lines))
     name = f"jepsen:{model}" if f"jepsen:{model}" in workloads() else model
     how = terms(name, "10s", "1GB", "key" if split_key else "")
-    result = _checker(how, None).check(load(path, split_key=split_key), Forever())  # type: ignore[arg-type]
+    history = load(path, split_key=split_key)
+    result = _checker(how, history.values, None).check(history, Forever())  # type: ignore[arg-type]
     assert (result.verdict == INVALID) == bool(result.anomalies)
     return result
 
