@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import repeat, takewhile
 from typing import Generic, TypeVar
 
 from msgspec import Struct
@@ -29,14 +31,6 @@ class Reached(Struct, frozen=True):
     hard: tuple[int, ...]
 
 
-class _Key(Struct, Generic[T]):
-    """A key that is not decided yet: its work, and what that says of how far it has come."""
-
-    place: int
-    work: Generator[None, None, T]
-    progress: Progress
-
-
 class Rounds(Generic[T]):
     """Decides keys, within a budget.
 
@@ -48,67 +42,54 @@ class Rounds(Generic[T]):
     def __init__(
         self, works: Mapping[int, Work[T]], memory_limit: int, report: Callable[[int, T], None]
     ) -> None:
-        self._memory = memory_limit
-        self._meter = Meter(memory_limit)
-        self._report = report
-        self._left: dict[int, _Key[T]] = {}
-        for place, work in works.items():
-            progress = Progress()
-            self._left[place] = _Key(place, work(self._meter, progress), progress)
+        self._memory, self._meter, self._report = memory_limit, Meter(memory_limit), report
+        self._progress = {place: Progress() for place in works}  # of those that are not decided
+        self._works = {p: work(self._meter, self._progress[p]) for p, work in works.items()}
         self.stopped: str | None = None
-        self._is_spent = False
 
     @property
     def reached(self) -> dict[int, Reached]:
         """How far the keys came that are not decided."""
-        return {
-            place: Reached(key.progress.proved, tuple(key.progress.hard))
-            for place, key in self._left.items()
-        }
+        return {place: Reached(it.proved, tuple(it.hard)) for place, it in self._progress.items()}
 
     def run(self, budget: Budget, patience: Budget | None = None) -> None:
         """Decide keys until the budget is spent, or the patience: then the rest may be decided
         elsewhere, or here by another call."""
-        slices = FIRST_ROUND
-        todo = list(self._left.values())
-        while todo and not self._is_spent:
-            todo = [key for key in todo if not self._advance(key, slices, budget, patience)]
-            slices *= GROWTH
+        for place in self._turns():
             if patience and patience.expired():
                 return
+            if why := budget.expired():
+                self.stopped = why
+                break
+            self._advance(place)
         self.close()
 
     def close(self) -> None:
         """Give up what is not decided."""
-        for key in self._left.values():
-            key.work.close()
+        while self._works:
+            self._works.popitem()[1].close()
 
-    def _advance(self, key: _Key[T], slices: int, budget: Budget, patience: Budget | None) -> bool:
-        """Work on one key; whether that is over: it is decided, or needs too much memory."""
-        for _ in range(slices):
-            if self._is_spent or (patience and patience.expired()):
-                return False
-            why = budget.expired()
-            if why:
-                self.stopped, self._is_spent = why, True
-                return False
-            try:
-                next(key.work)
-            except StopIteration as stop:
-                del self._left[key.place]
-                self._report(key.place, stop.value)
-                return True
-            if self._meter.full:
-                key.work.close()
-                self.stopped = f"memory limit of {bytes_words(self._memory)}"
-                return True
-        return False
+    def _turns(self) -> Iterator[int]:
+        """The key that gets each slice of work."""
+        slices = FIRST_ROUND
+        while self._works:
+            for place in list(self._works):
+                yield from takewhile(self._works.__contains__, repeat(place, slices))
+            slices *= GROWTH
+
+    def _advance(self, place: int) -> None:
+        """Do a slice of a key's work. That is over once it is decided, or needs too much memory."""
+        try:
+            next(self._works[place])
+        except StopIteration as stop:
+            del self._works[place], self._progress[place]
+            self._report(place, stop.value)
+            return
+        if self._meter.full:
+            self._works.pop(place).close()
+            self.stopped = f"memory limit of {bytes_words(self._memory)}"
 
 
 def deciding(model: Model, keys: Mapping[int, Sequence[Task]]) -> dict[int, Work[KeyVerdict]]:
     """The work of deciding each key by its place among the history's keys."""
-
-    def work(tasks: Sequence[Task]) -> Work[KeyVerdict]:
-        return lambda meter, progress: decide(model, tasks, meter, progress)
-
-    return {place: work(tasks) for place, tasks in keys.items()}
+    return {place: partial(decide, model, tasks) for place, tasks in keys.items()}
