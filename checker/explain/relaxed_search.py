@@ -17,15 +17,15 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from itertools import accumulate, count, pairwise
-from typing import Any
 
 from weaklink.checker.encode.tasks import FOREVER, Task, classes
 from weaklink.checker.explain.core import Core, Way
 from weaklink.checker.explain.live_texts import LiveTexts, live
-from weaklink.checker.model import Model, tag
+from weaklink.checker.model import Model
+from weaklink.checker.search.state_table import Transitions
 
 MOST = 4_000  # configurations looked at
 
@@ -41,10 +41,9 @@ class RelaxedSearch:
     def __init__(self, model: Model, cut: Core, observes: Callable[[Task], bool]) -> None:
         self._model, self.cut, self._observes = live(model, cut.tasks), cut, observes
         self._free = sorted((task for task in cut.tasks if not observes(task)), key=_call)
-        self._class = dict(zip((task.at for task in cut.tasks), classes(cut.tasks)[1], strict=True))
-        self._states: list[Any] = []
-        self._numbers: dict[Hashable, int] = {}
-        self._after: dict[tuple[int, int], int] = {}
+        heads, class_of = classes(cut.tasks)
+        self._class = dict(zip((task.at for task in cut.tasks), class_of, strict=True))
+        self._table = Transitions(self._model, heads)
         self.looks = 0  # configurations looked at so far
 
     def has_no_order(self, kept: Sequence[Task]) -> bool:
@@ -72,7 +71,7 @@ class RelaxedSearch:
                     earliest[way.done, way.state] = way.time
                     heappush(heap, (way.time, -way.done.bit_count(), next(turn), way))
 
-        push([Way(self._number(start), time=self.cut.moment) for start in self.cut.starts])
+        push([Way(self._table.number(start), time=self.cut.moment) for start in self.cut.starts])
         while heap:
             way = heappop(heap)[-1]
             if earliest[way.done, way.state] < way.time:
@@ -80,7 +79,7 @@ class RelaxedSearch:
             if way.done & must == must:
                 return way
             self.looks += 1
-            if self.looks > most or len(self._states) > bound:
+            if self.looks > most or len(self._table.states) > bound:
                 raise Unsure
             push(self._next(way, kept, others))
         return None
@@ -147,17 +146,7 @@ class RelaxedSearch:
 
     def _step(self, state: int, task: Task) -> int:
         """The state after a task, or -1."""
-        entry = state, self._class[task.at]
-        if entry not in self._after:
-            after = self._model.step(self._states[state], task.f, task.value, task.result)
-            self._after[entry] = -1 if after is None else self._number(after)
-        return self._after[entry]
-
-    def _number(self, state: Any) -> int:
-        number = self._numbers.setdefault(tag(state), len(self._states))
-        if number == len(self._states):
-            self._states.append(state)
-        return number
+        return self._table.next(state, self._class[task.at])
 
 
 def _call(task: Task) -> int:

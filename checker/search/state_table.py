@@ -9,15 +9,11 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
-from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model, tag
+from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Head, Model, tag
 
 ILLEGAL = -1
 MOST_ENTRIES = 50_000  # of a table that is made whole, for the compiled searches
-_NOT_ASKED = -2
-
-_FEW_CLASSES = 100  # a row of more takes more room than what is asked of one state
-_MOST_STATES = 500
-_MOST_STEPS = 20_000
+_MOST_STATES, _MOST_STEPS = 500, 20_000  # that are tried to find the kinds
 
 
 class States(NamedTuple):
@@ -29,48 +25,54 @@ class States(NamedTuple):
     next: Any
 
 
-class _Sparse(dict[int, int]):
-    """A row of which little is asked."""
+class Transitions:
+    """The `states` of one object, numbered as they are met, and its `classes` of operations."""
 
-    def __missing__(self, c: int) -> int:
-        return _NOT_ASKED
+    def __init__(self, model: Model, classes: Sequence[Head]) -> None:
+        self._model = model
+        self.classes = list(classes)  # made once, where they are only made when somebody looks
+        self.states: list[Any] = []
+        self._numbers: dict[Hashable, int] = {}
+        self._rows: list[dict[int, int]] = []
+
+    def number(self, state: Any) -> int:
+        """The number of a state, which may be a new one."""
+        number = self._numbers.setdefault(tag(state), len(self.states))
+        if number == len(self.states):
+            self.states.append(state)
+            self._rows.append({})
+        return number
+
+    def next(self, state: int, c: int) -> int:
+        """The state after an operation of class c, or ILLEGAL."""
+        reached = self._rows[state].get(c)
+        if reached is None:
+            after = self._model.step(self.states[state], *self.classes[c])
+            reached = self._rows[state][c] = ILLEGAL if after is None else self.number(after)
+        return reached
 
 
-class Table:
-    """States and classes of one object. State 0 is the initial one.
+class Table(Transitions):
+    """Transitions from the initial state, which is state 0, with the `kinds` of the classes.
 
     `landing[c]` is the state after a class where that is always the same one (every blind class, a
     compare-and-set), else ILLEGAL.
     """
 
-    def __init__(self, model: Model, classes: Sequence[tuple[str, Any, Any]]) -> None:
-        self._model = model
-        self.classes = list(classes)  # made once, where they are only made when somebody looks
-        self.states: list[Any] = []
-        self._number: dict[Hashable, int] = {}
-        self._rows: list[list[int] | _Sparse] = []
-        self._intern(model.initial())
-        self.kinds = self._declared() or self._derived()
+    def __init__(self, model: Model, classes: Sequence[Head]) -> None:
+        super().__init__(model, classes)
+        self.number(model.initial())
+        if model.defines(Model.kind):
+            self.kinds = [model.kind(*head) for head in self.classes]
+        else:  # UPDATE is always right
+            is_closed = self.close(_MOST_STATES, _MOST_STEPS)
+            self.kinds = [self._kind(c) if is_closed else UPDATE for c in range(len(classes))]
         self.landing = [self._landing(c) for c in range(len(classes))]
-
-    def next(self, state: int, c: int) -> int:
-        """The state after an operation of class c, or ILLEGAL."""
-        reached = self._rows[state][c]
-        if reached == _NOT_ASKED:
-            f, value, result = self.classes[c]
-            after = self._model.step(self.states[state], f, value, result)
-            reached = ILLEGAL if after is None else self._intern(after)
-            self._rows[state][c] = reached
-        return reached
 
     def changing(self) -> set[int]:
         """The classes that have led from any state to another one so far."""
-        return {
-            c
-            for state, row in enumerate(self._rows)
-            for c, after in (row.items() if isinstance(row, _Sparse) else enumerate(row))
-            if after not in (ILLEGAL, _NOT_ASKED, state)
-        }
+        rows = enumerate(self._rows)
+        return {c for state, row in rows for c in row if row[c] not in (ILLEGAL, state)}
 
     def __getitem__(self, entry: tuple[int, int]) -> int:
         return self.next(*entry)
@@ -82,34 +84,11 @@ class Table:
         rows = [[row[c] for c in range(len(self.classes))] for row in self._rows]
         return States(*(np.array(it, np.int32) for it in (self.kinds, self.landing, rows)))
 
-    def _intern(self, state: Any) -> int:
-        name = tag(state)
-        number = self._number.get(name, -1)
-        if number < 0:
-            number = self._number[name] = len(self.states)
-            self.states.append(state)
-            few = len(self.classes) <= _FEW_CLASSES
-            self._rows.append([_NOT_ASKED] * len(self.classes) if few else _Sparse())
-        return number
-
     def _landing(self, c: int) -> int:
         if self.kinds[c] == BLIND:
             return self.next(0, c)
         state = self._model.lands(*self.classes[c])
-        return ILLEGAL if state is None else self._intern(state)
-
-    def _declared(self) -> list[int] | None:
-        """Kinds as the model declares them."""
-        model = self._model
-        return [model.kind(*c) for c in self.classes] if model.defines(Model.kind) else None
-
-    def _derived(self) -> list[int]:
-        """Kinds found by looking at every state that the classes can reach; all UPDATE, which is
-        always right, where there are too many."""
-        count = len(self.classes)
-        if not self.close(_MOST_STATES, _MOST_STEPS):
-            return [UPDATE] * count
-        return [self._kind(c) for c in range(count)]
+        return ILLEGAL if state is None else self.number(state)
 
     def close(self, most_states: int, most_steps: int) -> bool:
         """Number every state that the classes can reach; false where there are too many."""
