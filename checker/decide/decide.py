@@ -14,8 +14,7 @@ from msgspec import Struct
 
 from weaklink.checker.compiled import may_pay, pays
 from weaklink.checker.encode.tasks import Task, Tasks, columns
-from weaklink.checker.encode.values import prepare
-from weaklink.checker.exact import registry, unique_values
+from weaklink.checker.exact import registry
 from weaklink.checker.exact.prefixes import UNDECIDED
 from weaklink.checker.model import Model, as_model
 from weaklink.checker.models.queue import Stack
@@ -60,11 +59,6 @@ def decide(
         end = yield from fit.judge.first_violation(model, tasks)
         if end != UNDECIDED:
             return verdict_of(tasks, end, fit.name)
-    values = prepare(model, tasks)
-    if values is not None:
-        end = yield from unique_values.first_violation(values)
-        if end != UNDECIDED:
-            return verdict_of(tasks, end, "unique values")
     search = _of_puts if type(model) in PUTS else _of_states
     return (yield from search(model, tasks, meter, progress))
 

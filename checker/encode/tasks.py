@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cached_property
 from itertools import compress
 from typing import Any, overload
 
 from msgspec import Struct
 
-from weaklink.checker.encode.arrays import Ints, as_array, as_list
+from weaklink.checker.encode.arrays import Ints, as_list
 from weaklink.checker.encode.kinds import Coded
 from weaklink.checker.model import Head, tag
 
@@ -60,8 +59,7 @@ class Tasks(Sequence[Task]):
     """The tasks of one key, by call, in columns. A Task is only made when one is asked for.
 
     `columns` are `call` and `ret` (ranks; FOREVER where the outcome is unknown), `class_of` and
-    `at`, as they were given. The properties of these names are NumPy arrays, int64 but for
-    `class_of`, which is int32. `classes` are the distinct (f, argument, result). No rank reaches
+    `at`, as lists or arrays. `classes` are the distinct (f, argument, result). No rank reaches
     `events`, and no two events have the same rank; it is 0 where that is not known.
     """
 
@@ -81,25 +79,18 @@ class Tasks(Sequence[Task]):
         self.numbers: Any = None  # see checker/encode/values.py
         self._tasks: list[Task] | None = None
 
-    @cached_property
-    def call(self) -> Any:
-        """The rank of each call."""
-        return as_array(self.columns[0], "int64")
-
-    @cached_property
-    def ret(self) -> Any:
-        """The rank of each return, FOREVER where the outcome is unknown."""
-        return as_array(self.columns[1], "int64")
-
-    @cached_property
-    def class_of(self) -> Any:
-        """The class of each task: its place in `classes`."""
-        return as_array(self.columns[2], "int32")
-
-    @cached_property
-    def at(self) -> Any:
-        """The place of each invocation in the history's ops."""
-        return as_array(self.columns[3], "int64")
+    def ranked(self) -> tuple[Ints, Ints, Sequence[int]]:
+        """`call` and `ret` in ranks that are all different and leave few out, and for each of these
+        the rank that the tasks have."""
+        call, ret, _, _ = self.columns
+        if self.events:
+            return call, ret, range(self.events)
+        both = as_list(call) + as_list(ret)
+        order = sorted(range(len(both)), key=both.__getitem__)
+        ranks = [both[event] for event in order if both[event] != FOREVER]
+        for rank in range(len(ranks)):
+            both[order[rank]] = rank
+        return both[: len(self)], both[len(self) :], ranks
 
     def lists(self) -> tuple[list[int], list[int], list[int], list[int]]:
         """call, ret, class_of and at as lists."""

@@ -7,11 +7,10 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from weaklink.checker.encode.arrays import Ints, Speed, Table, as_list, clear, number_of
+from weaklink.checker.encode.arrays import Ints, Speed, Table, clear, number_of
 from weaklink.checker.encode.kinds import WIDTH, A, B, C, Coded, D, F, coded_of
 from weaklink.checker.encode.tasks import (
     CAS,
-    FOREVER,
     NEVER,
     NOTHING,
     READ,
@@ -22,7 +21,7 @@ from weaklink.checker.encode.tasks import (
     columns,
 )
 from weaklink.checker.model import Model, tag
-from weaklink.checker.models.register import CasRegister, Register, is_pair
+from weaklink.checker.models.register import is_pair
 from weaklink.harness.coded import ABSENT
 
 INITIAL = 0  # the number of the initial value
@@ -76,9 +75,7 @@ class Values(Struct, frozen=True):
 
 
 def prepare(model: Model, tasks: Sequence[Task]) -> Values | None:
-    """The tasks of a register with unique values, or None where they are not that."""
-    if type(model) not in (Register, CasRegister):
-        return None
+    """The tasks of a register, or None if a value is written twice."""
     tasks = columns(tasks)
     numbers = numbers_of(model, tasks)
     speed = Speed(spread, len(tasks.classes))
@@ -88,21 +85,8 @@ def prepare(model: Model, tasks: Sequence[Task]) -> Values | None:
     refusals = speed.run(spread, class_of, *of_class, kind, old, new, is_written)
     if refusals < 0:
         return None
-    call, ret, ranks = _ranked(tasks)
+    call, ret, ranks = tasks.ranked()
     return Values(model, tasks, call, ret, kind, old, new, ranks, numbers.count, refusals > 0)
-
-
-def _ranked(tasks: Tasks) -> tuple[Ints, Ints, Sequence[int]]:
-    """`call`, `ret` and `ranks` of Values."""
-    call, ret, _, _ = tasks.columns
-    if tasks.events:
-        return call, ret, range(tasks.events)
-    both = as_list(call) + as_list(ret)
-    order = sorted(range(len(both)), key=both.__getitem__)
-    ranks = [both[event] for event in order if both[event] != FOREVER]
-    for rank in range(len(ranks)):
-        both[order[rank]] = rank
-    return both[: len(tasks)], both[len(tasks) :], ranks
 
 
 def numbers_of(model: Model, tasks: Tasks) -> Numbers:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import (
@@ -13,10 +13,11 @@ from weaklink.checker.exact import (
     sets,
     stack,
     unique_ids,
+    unique_values,
     versioned,
 )
 from weaklink.checker.exact.containers import Monitor
-from weaklink.checker.exact.prefixes import Contradiction, First
+from weaklink.checker.exact.prefixes import First
 from weaklink.checker.model import Model
 from weaklink.checker.models.queue import FifoQueue, PriorityQueue, Stack
 
@@ -37,8 +38,8 @@ class Judge(Protocol):
         key is linearizable; UNDECIDED where it needs a search after all. Yields now and then."""
         ...
 
-    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
-        """Why the prefix up to rank `end` has no order, or None."""
+    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Any:
+        """Why the prefix up to rank `end` has no order, or None. Mostly a Contradiction."""
         ...
 
 
@@ -50,6 +51,7 @@ class Exact(NamedTuple):
 
 
 EXACT = (
+    Exact("unique values", unique_values),
     Exact("growing", append_only),
     Exact("queue monitor", QUEUE),
     Exact("stack monitor", STACK),

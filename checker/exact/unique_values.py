@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,6 +20,9 @@ from weaklink.checker.encode.values import INITIAL, Columns, Values, prepare
 from weaklink.checker.exact import blocks, refused_cas
 from weaklink.checker.exact.blocks import NEEDED, UNNEEDED, UNWRITTEN, Blocks, Fault
 from weaklink.checker.exact.prefixes import ALL, UNDECIDED, First, first_of
+from weaklink.checker.fewest import fewest
+from weaklink.checker.model import Model
+from weaklink.checker.models.register import CasRegister, Register
 
 PHANTOM = "phantom"
 IMPOSSIBLE = "impossible refusal"
@@ -33,43 +37,59 @@ MOST_REFUSALS = 50  # refusals for which all other blocks are looked at
 
 
 class Conflict(Struct, frozen=True):
-    """A contradiction whose `tasks` are places in Values.tasks.
+    """A contradiction whose `tasks` are places in the tasks of its `values`.
 
     `first` and `second` are pairs in real time: one task returned before the other was called. For
     BETWEEN and INSIDE, the values that they belong to force the opposite order. For KEPT, `first`
     is a task that needs the value, and the refusal. `second` is the refusal, and a task that comes
-    no later than the value's end; it is None where nothing else could come before the refusal
+    no later than the value's end; it is empty where nothing else could come before the refusal
     returned. The `proof` saw what tasks without an answer did, so these took effect.
     """
 
     kind: str
     tasks: tuple[int, ...]
-    first: tuple[int, int] | None = None
-    second: tuple[int, int] | None = None
+    first: tuple[int, ...] = ()
+    second: tuple[int, ...] = ()
     proof: tuple[int, ...] = ()
+    values: Any = None
+
+    @property
+    def places(self) -> list[int]:
+        """The tasks and the proof, by call."""
+        return sorted({*self.tasks, *self.proof})
+
+    @property
+    def is_forced(self) -> bool:
+        """Whether it is a cycle of edges that the operations at their ends force, whatever else
+        there is. Then what contradicts itself alone does so among all."""
+        return bool(self.second) or self.kind in (DOUBLE_CAS, CAS_CYCLE, INSIDE)
 
 
-def first_violation(values: Values) -> First:
-    """The rank of the return that ends the shortest prefix with a violation, or None; UNDECIDED
-    where what was refused can be placed in too many ways. Yields after every look at a prefix."""
-    return first_of(partial(_violated, values), values.ranks)
+def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
+    """Whether it is a register. Whether its values are unique only shows once they are numbered."""
+    return type(model) in (Register, CasRegister)
 
 
-def violation(values: Values, end: int) -> Conflict | None:
-    """Why the prefix up to rank `end` has no order, with as few operations as can be; None where it
-    has one, or where there is only the search to say that refusals cannot be placed."""
-    prefix = _Prefix(values, end)
-    contradiction = prefix.violation()
-    if contradiction is None and values.refused:
-        contradiction = prefix.misplaced_refusal()
-    return None if contradiction is None else minimize(values, contradiction, end)
+def first_violation(model: Model, tasks: Sequence[Task]) -> First:
+    """The rank of the return that ends the shortest prefix with a violation, or None. UNDECIDED
+    where a value is written twice, or what was refused can be placed in too many ways."""
+    if (values := prepare(model, tasks)) is None:
+        return UNDECIDED
+    return (yield from first_of(partial(_violated, values), values.ranks))
+
+
+def violation(model: Model, tasks: Sequence[Task], end: int) -> Conflict | None:
+    """Why the prefix up to rank `end` has no order, with few operations. None where it has one, or
+    where only a search can say that it has none."""
+    values = prepare(model, tasks)
+    conflict = _Prefix(values, end).conflict() if values else None
+    return conflict and _smallest(conflict, end)
 
 
 def _judged(values: Values, end: int) -> tuple[Columns, int, Blocks, Fault]:
     """Judge a prefix: the tasks, the end in their ranks, the blocks, and what is wrong."""
     speed = Speed(blocks.judge, WORK * len(values.tasks))
-    columns = values.call, values.ret, values.kind, values.old, values.new
-    tasks = Columns(*map(speed.of, columns))
+    tasks = Columns(*map(speed.of, (values.call, values.ret, values.kind, values.old, values.new)))
     found = Blocks(*map(speed.empty, blocks.sizes(values.count, len(values.ranks))))
     last = bisect_right(values.ranks, end) - 1
     return tasks, last, found, speed.run(blocks.judge, tasks, last, found)
@@ -94,10 +114,14 @@ class _Prefix:
         self._calls, rets, self._kind, self._old, self._new = (as_list(it[:known]) for it in tasks)
         self._rets = [ret if ret <= last else FOREVER for ret in rets]
         self._blocks = Blocks(*map(as_list, found))
-        self._writer = self._blocks.writer
+        self._values, self._writer = values, self._blocks.writer
 
-    def violation(self) -> Conflict | None:
-        """What the rules of blocks.py found wrong."""
+    def conflict(self) -> Conflict | None:
+        """What is wrong, unless only the search of refused_cas.py can say that."""
+        found = self._broken_rule() or (self._values.refused and self._misplaced_refusal())
+        return replace(found, values=self._values) if found else None
+
+    def _broken_rule(self) -> Conflict | None:
         kind, _, a, b = self._fault
         if kind == blocks.IMPOSSIBLE:
             return Conflict(IMPOSSIBLE, (a,))
@@ -207,7 +231,7 @@ class _Prefix:
                     return a, b
         return early, late
 
-    def misplaced_refusal(self) -> Conflict | None:
+    def _misplaced_refusal(self) -> Conflict | None:
         """A refusal whose value was certainly there all the time, where nothing else is wrong.
 
         The value had to be there before the refusal was called, since an operation of it, or of a
@@ -272,7 +296,7 @@ class _Prefix:
                 value = self._value(i)
                 tasks += self._writer[value], *self._path(value, old), *self._path(old, value), i
         core = dict.fromkeys(i for i in (*tasks, writer, refused) if i >= 0)
-        second = None if late is None else (refused, late)
+        second = () if late is None else (refused, late)
         return Conflict(KEPT, tuple(core), (early, refused), second, self._proofs(core))
 
 
@@ -280,130 +304,90 @@ class _Prefix:
 
 MOST = 16  # operations of a core that is cut off from its chain, and made smaller all the same
 LONGEST = 400  # operations of a core with its chains
-FORCED = (DOUBLE_CAS, CAS_CYCLE, INSIDE, BETWEEN, KEPT)
 
 
-def standalone(
-    values: Values, violation: Conflict, end: int, places: Sequence[int] | None = None
-) -> list[Task]:
-    """The operations of a violation (or those at `places`), by call, such that they can be judged
+def standalone(conflict: Conflict, end: int, places: Sequence[int] | None = None) -> list[Task]:
+    """The operations of a conflict (or those at `places`), by call, such that they can be judged
     by themselves: their chain may have begun before, so a compare-and-set whose value nothing of
     them wrote is taken as a write, or, where it matters that the chain began with the initial
     value, as one of that. What contradicts itself then, does so with the comparison."""
-    places = _places(violation) if places is None else places
+    values, places = conflict.values, conflict.places if places is None else places
     writer = {values.new[i]: i for i in places if values.new[i] >= 0}
-    first = _from_initial(values, violation, writer)
+    first = _from_initial(conflict, writer)
     tasks = []
     for i in places:
         task = values.tasks[i]
         is_cut = values.kind[i] == CAS and values.old[i] not in (INITIAL, *writer)
-        if is_cut and violation.kind != PHANTOM:
-            f, value = "write", task.value[1]
-            if i == first:
-                f, value = "cas", (values.model.initial()[0], task.value[1])
-            task = Task(f, value, task.result, task.call, task.ret, task.at)
+        if is_cut and i == first:
+            task = replace(task, value=(values.model.initial()[0], task.written))
+        elif is_cut and conflict.kind != PHANTOM:
+            task = replace(task, f="write", value=task.written)
         tasks.append(task)
     return list(until(tasks, end))
 
 
-def _places(violation: Conflict) -> list[int]:
-    return sorted({*violation.tasks, *violation.proof})
-
-
-def _from_initial(values: Values, violation: Conflict, writer: dict[int, int]) -> int:
+def _from_initial(conflict: Conflict, writer: dict[int, int]) -> int:
     """The compare-and-set with which the initial block's chain begins among the operations, where
-    the violation rests on that block's being first; else -1."""
-    for pair, other in ((violation.first, violation.second), (violation.second, violation.first)):
-        if pair is None or other is None or pair[0] >= 0:
-            continue
-        i = other[1]
+    the conflict rests on that block's being first; else -1."""
+    values, last = conflict.values, -1
+    if conflict.second and min(conflict.first[0], conflict.second[0]) < 0:
+        i = (conflict.second if conflict.first[0] < 0 else conflict.first)[1]
         value = values.new[i] if values.new[i] >= 0 else values.old[i]
-        last = -1
         while value in writer and values.kind[writer[value]] == CAS:
             last = writer[value]
             value = values.old[last]
-        return last
-    return -1
+    return last
 
 
-def minimize(values: Values, violation: Conflict, end: int) -> Conflict:
-    """Reduce a violation to as few operations as still make one of the same kind. Only where it is
-    a cycle of forced edges: these are forced by the operations at their ends, whatever else there
-    is, so what contradicts itself alone does so among all. (Of KEPT that is so where something that
-    comes before the value's end was called after the refusal.)"""
-    if violation.kind not in FORCED:
-        return violation
-    whole = _grounded(values, violation)
-    violation = whole or violation
-    if not _is_forced(violation) or (whole is None and len(_places(violation)) > MOST):
-        return violation
-    is_less = True
-    while is_less:
-        is_less = False
-        for i in _places(violation):
-            left = [j for j in _places(violation) if j != i]
-            smaller = _judge_alone(
-                values, violation, _drop_unwritten(values, left) if whole else left, end
-            )
-            if smaller is not None:
-                violation = (_grounded(values, smaller) if whole else None) or smaller
-                is_less = True
-    return violation
+def _smallest(conflict: Conflict, end: int) -> Conflict:
+    """A conflict of the same kind among as few of its operations as can be, if it is forced."""
+    if not conflict.is_forced and conflict.kind != KEPT:
+        return conflict
+    whole = _grounded(conflict)
+    conflict = whole or conflict
+    if not conflict.is_forced or not (whole or len(conflict.places) <= MOST):
+        return conflict
+
+    def among(some: list[int]) -> Conflict | None:
+        return _alone(conflict, _drop_unwritten(conflict.values, some) if whole else some, end)
+
+    kept = fewest(conflict.places, lambda some: among(some) is not None)
+    smaller = among(kept) if kept != conflict.places else None
+    return (whole and smaller and _grounded(smaller)) or smaller or conflict
 
 
-def _grounded(values: Values, violation: Conflict) -> Conflict | None:
-    """Add the writes that the violation's compare-and-sets follow from, back to a plain write or to
+def _grounded(conflict: Conflict) -> Conflict | None:
+    """Add the writes that the conflict's compare-and-sets follow from, back to a plain write or to
     the initial value: without them a compare-and-set would seem to be what is wrong. None where the
     chains are too long for that."""
+    values, core = conflict.values, set(conflict.places)
     writer = {new: i for i, new in enumerate(values.new) if new >= 0}
-    core = dict.fromkeys(_places(violation))
-    before: list[int] = []
-    for i in list(core):
-        while values.kind[i] == CAS and values.old[i] != INITIAL:
-            i = writer[values.old[i]]
-            if i in core:
-                break
-            core[i] = None
-            before.append(i)
+    for i in conflict.places:
+        while values.kind[i] == CAS and (i := writer.get(values.old[i], i)) not in core:
+            core.add(i)
             if len(core) > LONGEST:
                 return None
-    return replace(violation, tasks=(*sorted(before), *violation.tasks))
+    return replace(conflict, tasks=(*sorted(core.difference(conflict.places)), *conflict.tasks))
 
 
-def _drop_unwritten(values: Values, places: Sequence[int]) -> list[int]:
+def _drop_unwritten(values: Values, places: list[int]) -> list[int]:
     """Leave out the tasks that saw a value which none of the tasks left has written."""
-    grounded = list(places)
     while True:
-        written = {INITIAL, *(values.new[i] for i in grounded)}
-        left = [
-            i for i in grounded if values.kind[i] not in (READ, CAS) or values.old[i] in written
-        ]
-        if len(left) == len(grounded):
-            return grounded
-        grounded = left
+        written = {INITIAL, *(values.new[i] for i in places)}
+        left = [i for i in places if values.kind[i] not in (READ, CAS) or values.old[i] in written]
+        if left == places:
+            return left
+        places = left
 
 
-def _is_forced(violation: Conflict) -> bool:
-    return violation.kind != KEPT or violation.second is not None
-
-
-def _judge_alone(
-    values: Values, violation: Conflict, places: Sequence[int], end: int
-) -> Conflict | None:
-    """Judge some of the tasks alone: their violation, or None where it is of another kind."""
-    part = prepare(values.model, standalone(values, violation, end, places))
-    if part is None:
+def _alone(conflict: Conflict, places: Sequence[int], end: int) -> Conflict | None:
+    """The conflict among some of the tasks alone, if it is of the same kind and forced."""
+    part = prepare(conflict.values.model, standalone(conflict, end, places))
+    again = _Prefix(part, ALL).conflict() if part else None
+    if again is None or again.kind != conflict.kind or not again.is_forced:
         return None
-    prefix = _Prefix(part, ALL)
-    again = prefix.violation()
-    if again is None and violation.kind == KEPT:
-        again = prefix.misplaced_refusal()
-    if again is None or again.kind != violation.kind or not _is_forced(again):
-        return None
-
-    def whole(some: Sequence[int]) -> tuple[int, ...]:
-        return tuple(places[i] if i >= 0 else i for i in some)
-
-    pairs = [None if pair is None else whole(pair) for pair in (again.first, again.second)]
-    first, second = (None if pair is None else (pair[0], pair[1]) for pair in pairs)
-    return Conflict(violation.kind, whole(again.tasks), first, second, whole(again.proof))
+    tasks, first, second, proof = (
+        tuple(places[i] if i >= 0 else i for i in some)
+        for some in (again.tasks, again.first, again.second, again.proof)
+    )
+    return Conflict(conflict.kind, tasks, first, second, proof, conflict.values)

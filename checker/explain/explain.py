@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.decide.decide import KeyVerdict, now
 from weaklink.checker.encode.tasks import FOREVER, Task, Tasks, columns, until
-from weaklink.checker.encode.values import prepare
-from weaklink.checker.exact import registry, unique_values
+from weaklink.checker.exact import registry
+from weaklink.checker.exact.unique_values import Conflict, standalone
 from weaklink.checker.explain import verify_core
 from weaklink.checker.explain.answers import Answers, hidden_answers, naming
 from weaklink.checker.explain.attempts import how_far
@@ -36,6 +36,7 @@ MOST_OPS = 500  # of a window, nearest to the failing operation
 SLICES = 64  # of work to find out whether a violation rests on an answer that was given later
 
 TELL: dict[str, Callable[[History, Any, Task], Explanation]] = {  # by exact algorithm
+    "unique values": registers.tell,
     "growing": counters_and_lists.tell,
     "queue monitor": queues.tell,
     "stack monitor": queues.tell,
@@ -82,27 +83,22 @@ def _tell_exact(
 ) -> tuple[Explanation | None, Core | None]:
     """The story of the contradiction that an exact algorithm names, if one does; and the core whose
     orders may be shown. It is verified if its operations alone have the same kind of violation."""
-    last, core = tasks.ending(end), None
     fit = registry.find(model, tasks)
-    values = None if fit else prepare(model, tasks)
-    if fit and (found := fit.judge.violation(model, tasks, end)):
-        story = TELL[fit.name](history, found, last)
-        ats = {task.at for task in story.core}
-        alone = [task for task in tasks if task.at in ats]
-        again: Any = fit.judge.violation(model, alone, end)
-    elif values and (conflict := unique_values.violation(values, end)):
-        story = registers.tell(history, values, conflict, last)
-        alone = unique_values.standalone(values, conflict, end)
-        story = replace(story, free=frozenset(task.at for task in alone if not task.must))
-        again = (few := prepare(model, alone)) and unique_values.violation(few, FOREVER - 1)
-        own = {task.at: task.value for task in story.core}
+    if not (fit and (found := fit.judge.violation(model, tasks, end))):
+        return None, None
+    story, core = TELL[fit.name](history, found, tasks.ending(end)), None
+    own = {task.at: task.value for task in story.core}
+    if isinstance(found, Conflict):
+        alone = standalone(found, end)
+        story = replace(story, verified=False, free=frozenset(t.at for t in alone if not t.must))
         if all(same(task.value, own.get(task.at)) for task in alone):  # else a chain is cut short
             core = Core(alone, [model.initial()])
     else:
-        return None, None
+        alone = [task for task in tasks if task.at in own]
+    again = fit.judge.violation(model, alone, end)
     is_same = bool(again) and again.kind == story.kind
     verified = is_same and verify_core.has_no_order(model, until(alone, end)) is not False
-    return replace(story, verified=verified or (None if fit else False)), core
+    return replace(story, verified=verified or story.verified), core
 
 
 def _once_told(model: Model, tasks: Sequence[Task], first_end: int, budget: Budget) -> int:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from weaklink.checker.compiled import compiled, machine_code
+from weaklink.checker.encode.arrays import as_array
 from weaklink.checker.encode.tasks import CAS, FOREVER, NEVER, NOTHING, REFUSED, WRITE, Tasks
 from weaklink.checker.encode.values import numbers_of
 from weaklink.checker.model import BLIND, OBSERVER, UPDATE, Model
@@ -50,30 +51,25 @@ class Steps:
     """A `key`, and which tasks of the history its `last` steps are of."""
 
     def __init__(self, states: States, tasks: Tasks) -> None:
-        call, ret = tasks.call, tasks.ret
-        events = tasks.events or 1 + int(ret.max(initial=-1, where=ret != FOREVER))
-        if events > 16 * len(tasks) + 64:  # a small part of a long history: rank its events anew
-            ranks = np.unique(np.concatenate([call, ret]))
-            call, events = np.searchsorted(ranks, call), len(ranks)
-            ret = np.where(ret == FOREVER, FOREVER, np.searchsorted(ranks, ret))
-        self.key, self._kept = machine_code(lay_out)(call, ret, tasks.class_of, events, states)
-        self.last = len(self.key.returns)
-        self.tasks = tasks
+        call, ret, ranks = tasks.ranked()
+        columns = as_array(call), as_array(ret), as_array(tasks.columns[2], "int32")
+        self.key, self._kept = machine_code(lay_out)(*columns, len(ranks), states)
+        self.tasks, self.last = tasks, len(self.key.returns)
 
     def ends(self, k: int) -> int:
         """The rank of the return at step k."""
-        return int(self.tasks.ret[self._kept[self.key.returns[k]]])
+        return int(self.tasks.columns[1][self._kept[self.key.returns[k]]])
 
     def end_ranks(self) -> Any:
         """The ranks of all returns, in order."""
-        return self.tasks.ret[self._kept[self.key.returns]]
+        return as_array(self.tasks.columns[1])[self._kept[self.key.returns]]
 
     def open(self, k: int) -> list[int]:
         """The places in the history of the tasks open at step k, those of unknown outcome first,
         then those that return first."""
         tasks = open_at(self.key, k, self.key.called[k])
         tasks = tasks[np.argsort(self.key.must[tasks] != MAY, kind="stable")]
-        return [int(at) for at in self.tasks.at[self._kept[tasks]]]
+        return [self.tasks[i].at for i in self._kept[tasks]]
 
 
 def laid_out(model: Model, tasks: Tasks, most_asked: int = MOST_ENTRIES) -> Steps | None:
@@ -93,7 +89,7 @@ def states_of(model: Model, tasks: Tasks, most_asked: int = MOST_ENTRIES) -> Sta
         entries = numbers.written * len(classes)
         if entries > MOST_ENTRIES:
             return None
-        columns = [np.asarray(it, np.int64) for it in (numbers.kind, numbers.old, numbers.new)]
+        columns = map(as_array, (numbers.kind, numbers.old, numbers.new))
         states: States = compiled(_register_states, entries)(*columns, numbers.written)
         return states
     most = min(most_asked, MOST_ENTRIES)

@@ -19,7 +19,6 @@ from weaklink import Linearizable
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.encode.encode import encode
 from weaklink.checker.encode.tasks import Task, columns, until
-from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import unique_values
 from weaklink.checker.exact.prefixes import UNDECIDED
 from weaklink.checker.exact.registry import EXACT
@@ -179,8 +178,8 @@ def _exactly(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
             ask(exact.name, exact.judge.first_violation(model, tasks))
     for name, mode in (("unique values", "never"), ("unique values, kernel", "always")):
         with mock.patch("weaklink.checker.compiled.MODE", mode):
-            if (values := prepare(model, columns(tasks))) is not None and tasks:
-                ask(name, unique_values.first_violation(values))
+            if unique_values.is_fit(model, tasks):
+                ask(name, unique_values.first_violation(model, tasks))
     return verdicts
 
 

@@ -151,9 +151,9 @@ def _older(read: int, write: int) -> Edge:
 # a read came before the write that ended its value. The story is a cycle of them.
 
 
-def tell(history: History, values: Values, conflict: Conflict, last: Task) -> Explanation:
+def tell(history: History, conflict: Conflict, last: Task) -> Explanation:
     """The story of a conflict; `last` is the operation at whose return it was complete."""
-    teller = _Teller(history, values, conflict, last)
+    teller = _Teller(history, conflict, last)
     tell_of = {
         unique_values.PHANTOM: teller.phantom,
         unique_values.BETWEEN: teller.between,
@@ -166,8 +166,9 @@ def tell(history: History, values: Values, conflict: Conflict, last: Task) -> Ex
 class _Teller:
     """Tells a conflict. Until the story is made, tasks are known by their places in `values`."""
 
-    def __init__(self, history: History, values: Values, conflict: Conflict, last: Task) -> None:
-        self._history, self._v, self._conflict, self._last = history, values, conflict, last
+    def __init__(self, history: History, conflict: Conflict, last: Task) -> None:
+        self._history, self._conflict, self._last = history, conflict, last
+        self._v: Values = conflict.values
         self._core = [*conflict.proof, *conflict.tasks]
 
     def _say(self, i: int) -> wording.Phrase:
@@ -236,7 +237,6 @@ class _Teller:
     def between(self) -> Explanation:
         """Two blocks, each before the other in real time."""
         first, second = self._conflict.first, self._conflict.second
-        assert first is not None and second is not None
         edges = self._reads_from(self._core)
         for (a, b), (c, back) in ((first, second), (second, first)):
             edges += self._forced(a, b) + self._overwritten(a, c, back)
@@ -274,7 +274,6 @@ class _Teller:
     def inside(self) -> Explanation:
         """An operation that returned before one was called that a chain of compare-and-sets puts
         before it."""
-        assert self._conflict.first is not None
         later, earlier = self._conflict.first
         edges = [*self._reads_from(self._core), real_time(later, earlier)]
         if self._v.kind[earlier] == READ:  # else the chain itself closes the cycle
@@ -285,7 +284,6 @@ class _Teller:
 
     def kept(self) -> Explanation:
         """A refusal of the value that was there all the time."""
-        assert self._conflict.first is not None
         early, refused = self._conflict.first
         edges = self._reads_from(self._conflict.tasks)
         phrase, value = self._say(refused), wording.value(self._v.tasks[refused].value[0])
@@ -293,7 +291,7 @@ class _Teller:
         if early >= 0:
             edges.append(real_time(early, refused))
             sentence += f": {self._say(early)} had been answered before it was called"
-        if self._conflict.second is not None:
+        if self._conflict.second:
             late = self._say(self._conflict.second[1])
             edges.append(real_time(refused, self._conflict.second[1]))
             sentence += f", and {late} was called after it had returned"
@@ -335,7 +333,7 @@ class _Teller:
             return i if i >= 0 else None
         return self._writer(self._v.old[i])
 
-    def _words(self, *pairs: tuple[int, int]) -> str:
+    def _words(self, *pairs: tuple[int, ...]) -> str:
         """The failing operation and what had been answered before it was called; else the facts."""
         for a, b in pairs:
             if a >= 0 and self._v.tasks[b].at == self._last.at:

@@ -15,7 +15,7 @@ from unique_dice import UniqueDice
 from tests.seeds import Seeds
 from weaklink import CasRegister, check
 from weaklink.checker.encode.tasks import FOREVER, Task, until
-from weaklink.checker.encode.values import Values, prepare
+from weaklink.checker.encode.values import prepare
 from weaklink.checker.exact import unique_values
 from weaklink.checker.search.common import finished
 from weaklink.checker.search.frontier import frontier
@@ -23,23 +23,22 @@ from weaklink.checker.search.frontier import frontier
 pytestmark = pytest.mark.usefixtures("speed")
 
 
-def draw(seed: str, most: int = 8) -> tuple[list[Task], Values]:
+def draw(seed: str, most: int = 8) -> list[Task]:
     tasks = UniqueDice(random.Random(seed)).tasks(most)
-    values = prepare(CasRegister(), tasks)
-    assert values is not None
-    return tasks, values
+    assert prepare(CasRegister(), tasks) is not None
+    return tasks
 
 
 def test_the_shortest_violating_prefix_is_that_of_trying_every_order(seeds: Seeds) -> None:
     bad = silent = 0
     for seed in seeds(1000):
-        tasks, values = draw(f"unique/{seed}")
-        end = finished(unique_values.first_violation(values))
+        tasks = draw(f"unique/{seed}")
+        end = finished(unique_values.first_violation(CasRegister(), tasks))
         expected = is_legal(CasRegister(), tasks)
         assert (end is None) == expected, tasks
         if end is not None:
             bad += 1
-            wrong = unique_values.violation(values, end)
+            wrong = unique_values.violation(CasRegister(), tasks, end)
             silent += wrong is None or wrong.kind == unique_values.KEPT
             assert not is_legal(CasRegister(), until(tasks, end)), tasks
             assert is_legal(CasRegister(), until(tasks, end - 1)), tasks
@@ -55,9 +54,9 @@ def test_longer_keys_are_judged_as_a_search_judges_them(
 ) -> None:
     bad = 0
     for seed in seeds(usual):
-        tasks, values = draw(f"kernel/{most}/{seed}", most)
+        tasks = draw(f"kernel/{most}/{seed}", most)
         said = run(frontier, CasRegister(), tasks)
-        end = finished(unique_values.first_violation(values))
+        end = finished(unique_values.first_violation(CasRegister(), tasks))
         assert end == (None if said.valid else said.end), tasks
         bad += end is not None
     assert 0.15 < bad / seeds.cases < 0.9
@@ -78,16 +77,16 @@ def test_the_operations_of_a_violation_contradict_one_another_alone_and_are_few(
     kinds: Counter[str] = Counter()
     searched = 0
     for seed in seeds(1500):
-        _, values = draw(f"core/{seed}", 14)
-        end = finished(unique_values.first_violation(values))
+        tasks = draw(f"core/{seed}", 14)
+        end = finished(unique_values.first_violation(CasRegister(), tasks))
         if end is None:
             continue
-        wrong = unique_values.violation(values, end)
+        wrong = unique_values.violation(CasRegister(), tasks, end)
         if wrong is None:
             searched += 1  # refusals that exclude one another
             continue
         kinds[wrong.kind] += 1
-        core = unique_values.standalone(values, wrong, end)
+        core = unique_values.standalone(wrong, end)
         again = violation_of(core)
         assert again is not None and again.kind == wrong.kind, wrong
         assert not is_legal(CasRegister(), core), wrong
@@ -110,16 +109,15 @@ def test_the_operations_of_a_violation_contradict_one_another_alone_and_are_few(
 
 
 def test_a_core_that_was_made_smaller_has_the_writes_of_its_compare_and_sets() -> None:
-    _, values = draw("core/126946008", 14)
-    end = finished(unique_values.first_violation(values))
+    tasks = draw("core/126946008", 14)
+    end = finished(unique_values.first_violation(CasRegister(), tasks))
     assert end is not None
-    wrong = unique_values.violation(values, end)
+    wrong = unique_values.violation(CasRegister(), tasks, end)
     assert wrong is not None
-    core = [values.tasks[i] for i in wrong.tasks]
+    core = [tasks[i] for i in wrong.tasks]
     assert sorted(str(task.result) for task in core) == ["(4, 5)", "(6, 7)", "4", "5", "6"]
 
 
 def violation_of(tasks: list[Task]) -> unique_values.Conflict | None:
-    values = prepare(CasRegister(), tasks)
-    assert values is not None
-    return unique_values.violation(values, FOREVER - 1)
+    assert prepare(CasRegister(), tasks) is not None
+    return unique_values.violation(CasRegister(), tasks, FOREVER - 1)
