@@ -7,7 +7,6 @@ order of the writes explains both.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
@@ -169,7 +168,7 @@ class CausalReverse(KeyByKey):
                 missing = [value for value in order[:due] if value not in seen]
                 row = {name: v for name, v in shown(read.last).items() if name != "value"}
                 errors.append(row | {"missing": in_order(missing), "expected-count": due})
-                wrong = wrong or _unseen(read, writes[latest], missing[0], writes[missing[0]])
+                wrong = wrong or _unseen(read, writes[latest], writes[missing[0]])
         data = {"errors": errors, "error-count": count}
         return OfKey(data, wrong, None if reads else "no read was answered")
 
@@ -180,8 +179,8 @@ class Comments(CausalReverse):
     name = "comments"
 
 
-def _unseen(read: Call, latest: Call, value: Hashable, write: Call) -> Violation:
-    new, old = wording.value(latest.invoke.value), wording.value(value)
+def _unseen(read: Call, latest: Call, write: Call) -> Violation:
+    new, old = wording.value(latest.invoke.value), wording.value(write.invoke.value)
     text = f"{who(read)} read {new} without {old}, which had been written before {new} was begun"
     edges = (
         edge(write, latest, "rt"),
@@ -346,21 +345,18 @@ class WriteSkew(KeyByKey):
         by_key = grouped(calls, lambda call: element(_keyed(call.invoke)[0]))
         keys = {key: answered(some, "insert") for key, some in by_key.items()}
         illegal = {key: oks for key, oks in keys.items() if len(oks) > 1}
-        count = Counter(map(len, keys.values()))
+        legal = sum(len(oks) == 1 for oks in keys.values())
         data: dict[str, Any] = {
             "key-count": len(keys),
-            "legal-count": count[1],
+            "legal-count": legal,
             "illegal-count": len(illegal),
             "illegal": {str(key): len(oks) for key, oks in illegal.items()},
         }
         if not illegal:
-            return OfKey(data, lacks=None if count[1] else "no insert succeeded")
+            return OfKey(data, lacks=None if legal else "no insert succeeded")
         key, (one, other, *_) = next(iter(illegal.items()))
-        text = (
-            f"{who(one)} and {who(other)} both inserted a row of key {wording.value(key)}, which "
-        )
-        text += "each does only if there is none"
+        text = f"{who(one)} and {who(other)} both inserted a row of key {wording.value(key)}, "
+        text += "which each does only if there is none" + in_all(len(illegal), "such keys")
         edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
-        more = in_all(len(illegal), "such keys")
         said = "write skew: two transactions both inserted a row, where only one may"
-        return OfKey(data, Violation(Rule("write skew", said), text + more, other, (one,), edges))
+        return OfKey(data, Violation(Rule("write skew", said), text, other, (one,), edges))

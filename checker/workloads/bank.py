@@ -162,7 +162,7 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
         names = ", ".join(f"{who(half)}'s {wording.value(half.invoke.value)}" for half in halves)
         text += f"; it may have seen half of a transfer: {names}"
     if more:
-        text += f" (and {more:,} more read{'s' if more > 1 else ''})"
+        text += f" (and {wording.several(more, 'more read')})"
     edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
     edges += [edge(read, half, "unseen", "the other before it") for half in halves]
     rule = Rule(KINDS[error.type][0], f"a read of the accounts found {error.found}")

@@ -10,6 +10,7 @@ from weaklink.checker.calls import answered, by_end
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import KeyByKey, OfKey, amount
 from weaklink.harness.history import Call, History
+from weaklink.harness.wording import several
 
 
 class Counter(KeyByKey):
@@ -57,18 +58,19 @@ def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
 def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) -> Violation:
     lowest, value, highest = row
     more = in_all(count, "such reads")
-    could = f"; anything from {lowest} to {highest} was possible" if lowest < highest else ""
+    if lowest < highest:
+        more += f"; anything from {lowest} to {highest} was possible"
     if value > highest:
         text = f"{who(read)} read {value}, though at most {highest} can have been added by then"
         said = f"the counter is too high: it read {value}, but at most {highest} had been added"
         adds = (call for call in calls if call.invoke.f == "add" and call.invoke.time <= read.end)
         failed = [add for add in adds if add.is_failed and amount(add.invoke) > 0]
         if value <= highest + sum(amount(add.invoke) for add in failed):
-            text += f", not counting {len(failed):,} failed add{'s' * (len(failed) > 1)}"
-        return Violation(Rule("too high", said), text + more + could, read)
+            text += f", not counting {several(len(failed), 'failed add')}"
+        return Violation(Rule("too high", said), text + more, read)
     text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
     said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
     last = by_end(add for add in answered(calls, "add") if add.end < read.invoke.time)[-1:]
     edges = [edge(add, read, "rt") for add in last]
     edges += [edge(read, add, "unseen", f"{value} is below {lowest}") for add in last]
-    return Violation(Rule("too low", said), text + more + could, read, last, edges)
+    return Violation(Rule("too low", said), text + more, read, last, edges)

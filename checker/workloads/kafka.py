@@ -34,11 +34,6 @@ TXNS = ("send", "poll", "txn")
 ASSIGNS = ("assign", "subscribe")
 ALLOWED = frozenset({"int-send-skip"})  # others may write between the messages of a transaction
 REBALANCED = frozenset({"poll-skip", "nonmonotonic-poll"})  # allowed to those who subscribe
-EDGES = {  # between the two operations of an error, where they are not of one process
-    "G1a": "wr",
-    "lost-write": "ww",
-    "unseen": "rt",
-}
 HEADLINES = {  # by a part of the error's name; the first that fits
     "G1a": "a message was delivered, though its send had failed",
     "inconsistent-offsets": "one offset of a log had two different messages",
@@ -54,7 +49,7 @@ HEADLINES = {  # by a part of the error's name; the first that fits
 
 Message = tuple[str, Hashable]  # a log's key and the value of the message
 Pairs = dict[str, list[tuple[int | None, Hashable]]]  # by key, (offset, value) in order
-Unseen = dict[str, list[tuple[Hashable, Call]]]  # by key, messages with their sends
+Unseen = dict[str, list[Hashable]]  # by key, the values of messages
 
 
 class Kafka(KeyByKey):
@@ -80,13 +75,13 @@ class Kafka(KeyByKey):
         errors += [*_between(logs, every, history), *_cycles(logs)]
         allowed = ALLOWED | (REBALANCED if answered(calls, "subscribe") else frozenset())
         unseen = _unseen(logs)
-        bad = [error for error in errors if error.type not in allowed]
-        bad += _missing(unseen, _emptied(every))
+        bad = [error for error in errors if error.rule.name not in allowed]
+        bad += _missing(logs, unseen, _emptied(every))
         data = _report(errors, bad, unseen) | {"info-txn-causes": _causes(logs)}
         if history.timed:
             data["worst-realtime-lag"] = _worst_lag(every)
         if bad:
-            return OfKey(data, _wrong(bad))
+            return OfKey(data, replace(bad[0], words=bad[0].words + in_all(len(bad), "errors")))
         lacks = None if logs.readers else "nothing was polled"
         if count := sum(map(len, unseen.values())):
             lacks = f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
@@ -95,15 +90,10 @@ class Kafka(KeyByKey):
         return OfKey(data, lacks=lacks)
 
 
-class Error(Struct, frozen=True):
-    """One contradiction: what Jepsen reports of it, who is in it (the last is wrong), in words.
-    `edges` has the kind of the edge from each call to the next, and to the first from the last."""
+class Error(Violation, frozen=True, kw_only=True):
+    """One contradiction, with the `detail` that Jepsen reports of it."""
 
-    type: str
     detail: dict[str, Any]
-    calls: tuple[Call, ...]
-    text: str
-    edges: tuple[str, ...] = ()
 
 
 class Txn(Struct, frozen=True, eq=False):
@@ -123,36 +113,32 @@ class Txn(Struct, frozen=True, eq=False):
 
 def _report(errors: Sequence[Error], bad: Sequence[Error], unseen: Unseen) -> dict[str, Any]:
     """Each kind of error, as Jepsen reports it."""
-    by_type = grouped(errors, lambda error: error.type)
+    by_type = grouped(errors, lambda error: error.rule.name)
     data: dict[str, Any] = {
         "error-types": sorted([*by_type, *(["unseen"] if unseen else [])]),
-        "bad-error-types": sorted({error.type for error in bad}),
+        "bad-error-types": sorted({error.rule.name for error in bad}),
     }
     for name, some in sorted(by_type.items()):
         data[name] = {"count": len(some), "errs": list(map(_shown, some[:LISTED]))}
     if unseen:
-        messages = {key: [value for value, _ in some] for key, some in unseen.items()}
         data["unseen"] = {
-            "unseen": {key: len(values) for key, values in messages.items()},
-            "messages": {key: in_order(values)[:LISTED] for key, values in messages.items()},
+            "unseen": {key: len(values) for key, values in unseen.items()},
+            "messages": {key: in_order(values)[:LISTED] for key, values in unseen.items()},
         }
     return data
 
 
-def _wrong(errors: Sequence[Error]) -> Violation:
-    first = errors[0]
-    more = in_all(len(errors), "errors")
-    *others, at = first.calls
-    kinds = first.edges or (EDGES.get(first.type, "process"),)
-    pairs = pairwise([*first.calls, first.calls[0]])
-    edges = [edge(*pair, kind) for pair, kind in zip(pairs, kinds, strict=False)]
-    said = next(words for name, words in HEADLINES.items() if name in first.type)
-    text = f"{first.type}: {first.text}{more}"
-    return Violation(Rule(first.type, said), text, at, others, edges)
+def _error(name: str, txns: Sequence[Txn], text: str, detail: dict[str, Any], *kinds: str) -> Error:
+    """The error of the last of these transactions. `kinds` are those of the edges from each to the
+    next, in a circle. Without any, they are of one process."""
+    *others, at = calls = [txn.call for txn in txns]
+    edges = list(map(edge, calls, [*calls[1:], calls[0]], kinds or ["process"]))
+    said = next(words for part, words in HEADLINES.items() if part in name)
+    return Error(Rule(name, said), f"{name}: {text}", at, others, edges, detail=detail)
 
 
 def _shown(error: Error) -> dict[str, Any]:
-    return error.detail | {"ops": [shown(call.last) for call in error.calls]}
+    return error.detail | {"ops": [shown(call.last) for call in (*error.core, error.at) if call]}
 
 
 def _message(key: str, value: Hashable) -> str:
@@ -254,11 +240,7 @@ def _aborted(logs: Logs) -> Iterator[Error]:
         writer = logs.writer.get((key, value))
         if writer is not None and writer.call.is_failed:
             text = f"{who(reader.call)} polled {_message(key, value)}, whose send had failed"
-            yield _error("G1a", key, (writer, reader), text, value=value)
-
-
-def _error(name: str, key: str, txns: Sequence[Txn], text: str, **detail: Any) -> Error:
-    return Error(name, {"key": key, **detail}, tuple(txn.call for txn in txns), text)
+            yield _error("G1a", (writer, reader), text, {"key": key, "value": value}, "wr")
 
 
 def _inconsistent(logs: Logs) -> Iterator[Error]:
@@ -267,8 +249,8 @@ def _inconsistent(logs: Logs) -> Iterator[Error]:
             if len(values) > 1:
                 text = f"offset {offset} of log {key} has {' and '.join(map(str, values[:3]))}"
                 both = _who_told(logs, key, values[:2])
-                detail = {"offset": offset, "index": index, "values": in_order(values)}
-                yield _error("inconsistent-offsets", key, both, text, **detail)
+                detail = {"key": key, "offset": offset, "index": index, "values": in_order(values)}
+                yield _error("inconsistent-offsets", both, text, detail)
 
 
 def _who_told(logs: Logs, key: str, values: Iterable[Hashable]) -> list[Txn]:
@@ -284,8 +266,8 @@ def _duplicates(logs: Logs) -> Iterator[Error]:
             if len(indexes) > 1:
                 offsets = [log[index][0] for index in indexes]
                 text = f"{_message(key, value)} is at offsets {' and '.join(map(str, offsets[:3]))}"
-                known = {"value": value, "count": len(offsets), "offsets": offsets}
-                yield _error("duplicate", key, _who_told(logs, key, [value]), text, **known)
+                detail = {"key": key, "value": value, "count": len(offsets), "offsets": offsets}
+                yield _error("duplicate", _who_told(logs, key, [value]), text, detail)
 
 
 def _lost(logs: Logs) -> Iterator[Error]:
@@ -302,8 +284,8 @@ def _lost(logs: Logs) -> Iterator[Error]:
             if at[-1] <= first[top] and value not in first and writer and logs.is_committed(writer):
                 text = f"nobody polled {_message(key, value)}, which {who(writer.call)} had sent, "
                 text += f"though {who(reader.call)} polled {wording.value(top)} after it"
-                detail = {"value": value, "index": at[0], "max-read-index": first[top]}
-                yield _error("lost-write", key, (writer, reader), text, **detail)
+                detail = {"key": key, "value": value, "index": at[0], "max-read-index": first[top]}
+                yield _error("lost-write", (writer, reader), text, detail, "ww")
 
 
 def _precommitted(logs: Logs) -> Iterator[Error]:
@@ -313,7 +295,7 @@ def _precommitted(logs: Logs) -> Iterator[Error]:
             if own:
                 value = in_order(own)[0]
                 text = f"{who(txn.call)} polled {_message(key, value)} before it had committed it"
-                yield _error("precommitted-read", key, [txn], text, value=value)
+                yield _error("precommitted-read", [txn], text, {"key": key, "value": value})
 
 
 def _within(logs: Logs) -> Iterator[Error]:
@@ -338,14 +320,14 @@ def _step(
         return
     text = f"{who(txns[-1].call)} {'polled' if verb == 'poll' else 'sent'} {wording.value(other)} "
     text += f"of log {key} after {wording.value(one)}"
-    detail: dict[str, Any] = {"values": [one, other], "delta": j - i}
+    detail = {"key": key, "values": [one, other], "delta": j - i}
     if j <= i:
         text += ", which comes later" if j < i else ", once more"
-        yield _error(f"{inside}nonmonotonic-{verb}", key, txns, text, **detail)
+        yield _error(f"{inside}nonmonotonic-{verb}", txns, text, detail)
     else:
         skipped = [values[0] for _, values in logs.entries[key][i + 1 : min(j, i + 1 + LISTED)]]
         text += f", without {wording.value(skipped[0])}, which is between them"
-        yield _error(f"{inside}{verb}-skip", key, txns, text, **detail, skipped=skipped)
+        yield _error(f"{inside}{verb}-skip", txns, text, detail | {"skipped": skipped})
 
 
 def _between(logs: Logs, every: Sequence[Txn], history: History) -> Iterator[Error]:
@@ -370,15 +352,15 @@ def _between(logs: Logs, every: Sequence[Txn], history: History) -> Iterator[Err
 
 
 def _unseen(logs: Logs) -> Unseen:
-    """Acknowledged messages that nobody polled, by key, each with its send."""
+    """Acknowledged messages that nobody polled, by key."""
     unseen: Unseen = {}
     for (key, value), txn in logs.writer.items():
         if txn.call.is_ok and (key, value) not in logs.readers:
-            unseen.setdefault(key, []).append((value, txn.call))
+            unseen.setdefault(key, []).append(value)
     return unseen
 
 
-def _emptied(every: Sequence[Txn]) -> dict[str, Call]:
+def _emptied(every: Sequence[Txn]) -> dict[str, Txn]:
     """By key the last poll of all processes to which it was assigned, if that got nothing at all.
     One that had subscribed tells nothing: others may have been given the key."""
     assigned: dict[Any, list[str]] = {}
@@ -389,17 +371,18 @@ def _emptied(every: Sequence[Txn]) -> dict[str, Call]:
             assigned[op.process] = txn.keys if txn.call.is_ok and op.f == "assign" else []
         elif op.f == "poll" and txn.call.is_ok:
             last |= dict.fromkeys(assigned.get(op.process, ()), txn)
-    return {key: txn.call for key, txn in last.items() if not any(txn.polled.values())}
+    return {key: txn for key, txn in last.items() if not any(txn.polled.values())}
 
 
-def _missing(unseen: Unseen, emptied: Mapping[str, Call]) -> Iterator[Error]:
+def _missing(logs: Logs, unseen: Unseen, emptied: Mapping[str, Txn]) -> Iterator[Error]:
     """Unseen messages that are lost: somebody polled to the end of the log after their send."""
-    for key, messages in unseen.items():
-        for value, send in messages:
-            if key in emptied and send.end < emptied[key].invoke.time:
-                text = f"nobody polled {_message(key, value)}, which {who(send)} had sent; "
-                text += f"{who(emptied[key])} then found nothing more"
-                yield Error("unseen", {}, (send, emptied[key]), text)
+    for key, values in unseen.items():
+        for value in values:
+            send, poll = logs.writer[key, value], emptied.get(key)
+            if poll and send.call.end < poll.call.invoke.time:
+                text = f"nobody polled {_message(key, value)}, which {who(send.call)} had sent; "
+                text += f"{who(poll.call)} then found nothing more"
+                yield _error("unseen", (send, poll), text, {}, "rt")
 
 
 # Cycles: a transaction that polled what was sent only after it, by way of others.
@@ -430,11 +413,11 @@ def _cycles(logs: Logs) -> Iterator[Error]:
         around = nx.shortest_path(tree, start, next(v for v in tree if (v, start) in pairs))
         ids = [i for i in around if i < count]
         name = "G1c-realtime" if len(ids) < len(around) else "G1c"
-        kinds = tuple("wr" if pair in pairs else "rt" for pair in pairwise([*ids, start]))
+        kinds = ["wr" if pair in pairs else "rt" for pair in pairwise([*ids, start])]
         circle = [txns[i] for i in ids]
         names = ", ".join(who(txn.call) for txn in circle)
         text = f"{names}: each polled from the one before or began after it, in a circle"
-        yield replace(_error(name, next(iter(circle[0].sent), ""), circle, text), edges=kinds)
+        yield _error(name, circle, text, {"key": next(iter(circle[0].sent), "")}, *kinds)
 
 
 # Lag: for how long a log had had a newer message than a process had polled.

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.calls import greatest_before, number
+from weaklink.checker.calls import greatest_before, greatest_so_far, number
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import KeyByKey, OfKey
@@ -108,13 +108,8 @@ def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> str | None:
 
 def _overlapping(held: Sequence[Held]) -> list[tuple[Held, Held]]:
     """Each that began while another, the last to end, was certainly held."""
-    pairs = []
-    last: Held | None = None
-    for one in held:
-        if last is not None and one.since < min(last.until, one.until):
-            pairs.append((last, one))
-        last = one if last is None or one.until > last.until else last
-    return pairs
+    pairs = zip(greatest_so_far(held, lambda one: one.until), held[1:], strict=False)
+    return [(last, one) for last, one in pairs if one.since < min(last.until, one.until)]
 
 
 def _not_grown(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:

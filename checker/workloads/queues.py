@@ -101,7 +101,7 @@ def _strange(name: str, value: Hashable) -> Rule:
 
 def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None:
     """Why values that did not come out need not be lost; `last`: when the last was put in."""
-    missing = f"{lost:,} acknowledged value{'s' if lost > 1 else ''} never came out"
+    missing = f"{wording.several(lost, 'acknowledged value')} never came out"
     if any(call.invoke.f == "drain" and call.is_unsure for call in calls):
         return f"{missing}, but a drain had no answer"
     if not any(call.invoke.time >= last and _found_nothing_more(call) for call in calls):

@@ -10,17 +10,17 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.calls import answered, by_end, calls_of, when_called
+from weaklink.checker.calls import answered, by_end, calls_of, grouped, when_called
 from weaklink.checker.spans import runs
 from weaklink.checker.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.judge import KeyByKey, OfKey, element, elements, in_order, shown
 from weaklink.harness import wording
+from weaklink.harness.clock import MS
 from weaklink.harness.history import Call, History
 from weaklink.harness.readers import edn
 
 POINTS = (0, 0.5, 0.95, 0.99, 1)  # of a distribution of latencies
 WORST = 8  # stale elements that are told with their operations
-MS = 1_000_000
 
 
 class LastRead(KeyByKey):
@@ -55,7 +55,7 @@ class LastRead(KeyByKey):
         if lost:
             said = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
             rule, add = Rule("lost element", said), acked[lost[0]]
-            return OfKey(data, replace(_absent(rule, last, lost, add, len(lost)), lost=add))
+            return OfKey(data, replace(_absent(rule, last, lost, add), lost=add))
         if kinds["unexpected"]:
             text = f"{who(last)} read what nobody had tried to add: {_few(kinds['unexpected'])}"
             said = f"the set holds {_few(kinds['unexpected'])}, which nobody had added"
@@ -116,25 +116,25 @@ class EveryRead(KeyByKey):
                 data[name] = in_order(one.value for one in some)
         data["duplicated-count"] = len(repeated)
         data["duplicated"] = {str(value): times for value, times in repeated.items()}
-        worst = sorted(stale, key=lambda one: -one.latency)[:WORST]
-        data["worst-stale"] = [_shown(one) for one in worst]
+        stale.sort(key=lambda one: -one.latency)
+        data["worst-stale"] = [_shown(one) for one in stale[:WORST]]
         if history.timed:
             data |= {"stable-latencies": _quantiles(stable), "lost-latencies": _quantiles(lost)}
         if lost or (stale and self._linearizable):
-            return OfKey(data, _missed(lost or worst, len(lost or stale), attempted))
+            return OfKey(data, _missed(lost or stale, attempted))
         if repeated:
             return OfKey(data, _twice(calls, repeated))
         return OfKey(data, lacks=None if stable else "no read shows what was added")
 
 
-class Element(Struct):
+class Element(Struct, frozen=True):
     """What became of one element: the first call that showed it to be there (`known`), and the last
     reads with and without it, by when they were called."""
 
     value: Any
-    known: Call | None = None
-    present: Call | None = None
-    absent: Call | None = None
+    known: Call | None
+    present: Call | None
+    absent: Call | None
 
     @property
     def outcome(self) -> str:
@@ -161,31 +161,25 @@ class Element(Struct):
 
 def _elements(calls: Sequence[Call]) -> list[Element]:
     """All elements that somebody tried to add."""
-    attempted: dict[Hashable, Element] = {}
-    for call in calls_of(calls, "add"):
-        attempted.setdefault(element(call.invoke.value), Element(call.invoke.value))
-    for add in by_end(answered(calls, "add")):
-        added = attempted[element(add.invoke.value)]
-        added.known = added.known or add
+    added = grouped((add.invoke.value for add in calls_of(calls, "add")), element)
     reads = answered(calls, "read")
-    seen: set[Hashable] = set()
-    for read in by_end(reads):
-        fresh = set(elements(read)) - seen
-        for one in map(attempted.get, fresh):
-            if one is not None and (one.known is None or read.end < one.known.end):
-                one.known = read
-        seen |= fresh
-    # From the last read backwards, each element only until it was found present, or absent.
-    never_present, never_absent = set(attempted), set(attempted)
-    for read in sorted(reads, key=when_called, reverse=True):
-        now = set(elements(read))
-        for value in never_present & now:
-            attempted[value].present = read
-        for value in never_absent - now:
-            attempted[value].absent = read
-        never_present -= now
-        never_absent &= now
-    return list(attempted.values())
+    known = _first_with(by_end([*answered(calls, "add"), *reads]))
+    reads.sort(key=when_called, reverse=True)
+    present, absent, always = _first_with(reads), dict[Hashable, Call](), set(added)
+    for read in reads:
+        missing = always.difference(elements(read))
+        absent |= dict.fromkeys(missing, read)
+        always -= missing
+    return [Element(added[e][0], known.get(e), present.get(e), absent.get(e)) for e in added]
+
+
+def _first_with(calls: Iterable[Call]) -> dict[Hashable, Call]:
+    """For each element, the first of these calls that added or read it."""
+    first: dict[Hashable, Call] = {}
+    for call in calls:
+        shows = elements(call) if call.invoke.f == "read" else [element(call.invoke.value)]
+        first |= dict.fromkeys(set(shows).difference(first), call)
+    return first
 
 
 def _repeated(calls: Sequence[Call]) -> Counter[Hashable]:
@@ -214,26 +208,26 @@ def _shown(one: Element) -> dict[str, Any]:
     }
 
 
-def _missed(some: Sequence[Element], count: int, attempted: Sequence[Element]) -> Violation:
-    """The first of `count` elements that are lost, or of as many that are stale."""
+def _missed(some: Sequence[Element], attempted: Sequence[Element]) -> Violation:
+    """The first of these elements, which are all lost or all stale."""
     one, is_lost = some[0], some[0].outcome == "lost"
     assert one.known is not None and one.absent is not None
     what = "lost" if is_lost else "missing from a read after they had been added"
     name = "lost element" if is_lost else "stale element"
-    rule = Rule(name, f"{count:,} of {len(attempted):,} elements {what}")
-    wrong = _absent(rule, one.absent, [each.value for each in some], one.known, count)
+    rule = Rule(name, f"{len(some):,} of {len(attempted):,} elements {what}")
+    wrong = _absent(rule, one.absent, [each.value for each in some], one.known)
     if others := set(elements(one.absent)) - {element(each.value) for each in attempted}:
         words = f"{wrong.words}; it read {_few(others)}, which nobody had added"
         wrong = replace(wrong, words=words)
     return replace(wrong, core=(one.known, one.present)) if is_lost and one.present else wrong
 
 
-def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call, count: int) -> Violation:
-    """A read that lacks an element that was known before."""
+def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call) -> Violation:
+    """A read that lacks the first of these values, which was `known` before."""
     value = wording.value(values[0])
     saw = "had read it" if known.invoke.f == "read" else "had added it"
     text = f"{who(read)} did not read {value}, though {who(known)} {saw} before"
-    text += in_all(count, f"{rule.name}s: {_few(values, count)}")
+    text += in_all(len(values), f"{rule.name}s: {_few(values)}")
     edges = (edge(known, read, "rt"), edge(read, known, "unseen", f"{value} is missing"))
     return Violation(rule, text, read, (known,), edges)
 
@@ -247,7 +241,5 @@ def _twice(calls: Sequence[Call], repeated: Collection[Hashable]) -> Violation:
     return Violation(Rule("duplicate", said), text + more, read)
 
 
-def _few(values: Collection[Any], count: int = 0) -> str:
-    first = [wording.value(value) for value in in_order(values)[:3]]
-    more = (count or len(values)) - len(first)
-    return ", ".join(first) + (f" and {more:,} more" if more else "")
+def _few(values: Iterable[Any]) -> str:
+    return wording.few(map(wording.value, in_order(values)))
