@@ -14,7 +14,7 @@ from weaklink.checker.calls import Unfit
 from weaklink.checker.fewest import fewest
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
-from weaklink.checker.transactions.level import KEYS, LEVELS, Level, implied, level as named
+from weaklink.checker.transactions.level import KEYS, LEVELS, STRICT, Level, implied, level as named
 from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, observed
 from weaklink.checker.transactions.parts import Parts, key_by_key, parts, starting
 from weaklink.checker.transactions.proof import Proof
@@ -25,7 +25,7 @@ from weaklink.harness.error import nearest
 from weaklink.harness.history import History
 from weaklink.harness.op import FAIL, OK, TYPES
 
-STRICTEST = "strict serializable"  # the level that is asked for where none is named
+STRICTEST = STRICT.name  # the level that is asked for where none is named
 WAYS = 200  # ways that are tried to take the reads that may be of a first value
 MOST = 50  # a proof that needs more transactions than this is not made any smaller
 
@@ -172,13 +172,12 @@ def _each_key(
     asked: Parts, verdicts: Mapping[Level, Verdict], budget: Budget
 ) -> tuple[Verdict, list[Violation]]:
     """Whether each key by itself is linearizable, and a cycle where one is not."""
-    strict = named(STRICTEST)
-    if verdicts[strict].verdict == VALID:
-        return verdicts[strict], []
+    if verdicts[STRICT].verdict == VALID:
+        return verdicts[STRICT], []
     apart = key_by_key(asked)
     seen = _sound(apart)
-    verdict = judge(seen, strict, budget)
-    proof = verdict.proof and _smallest(seen, verdict.proof, strict, budget)
+    verdict = judge(seen, STRICT, budget)
+    proof = verdict.proof and _smallest(seen, verdict.proof, STRICT, budget)
     return verdict, [Explanation(apart).cycle(proof, KEYS)] if proof else []
 
 

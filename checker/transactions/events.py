@@ -233,10 +233,11 @@ class Events:
     def force(self, rule: int, seen: Any, marked: Any) -> bool:
         """Apply one rule to the premises at marked events; false where the last edge closes a
         cycle."""
+        txn, key = self.writers.txn, self.writers.key
+        rows = (txn, key, txn) if rule == APART else self.observed.reads
         while not self._extend(
-            precedence.infer, rule, self.halves, self.shape.to_end, self.observed.reads,
-            self.writers, (self.chain, self.place), seen, self.last, self.next, marked, self.later,
-            self.sooner,
+            precedence.infer, rule, self.halves, self.shape.to_end, rows, self.writers,
+            (self.chain, self.place), seen, self.last, self.next, marked, self.later, self.sooner,
         ):  # fmt: skip
             pass
         return not self.is_closed

@@ -259,9 +259,9 @@ class Explanation:
 
     def _read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
         """What a transaction read of a key from this writer: the value, and what that wrote."""
-        first = self._parts.first[key] if self._parts.first else None
-        wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
         parts = self._parts
+        first = parts.first[key] if parts.first else None
+        wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
         reads = [i for i in parts.of(reader) if parts.key[i] == key and not parts.is_write[i]]
         for end, read in product((0, -1), reads):
             if name_of(element := self._ends(read)[end]) in wrote:
@@ -295,11 +295,8 @@ class Explanation:
     def _shared(self, step: Step) -> str:
         """A key that both transactions wrote."""
         parts = self._parts
-        both = [
-            {int(parts.key[i]) for i in parts.of(txn) if parts.is_write[i]}
-            for txn in (step.source, step.target)
-        ]
-        return self._key(min(both[0] & both[1]))
+        keys = (int(parts.key[i]) for i in parts.of(step.source) if parts.is_write[i])
+        return self._key(min(key for key in keys if self._wrote(step.target, key)))
 
     def _key(self, key: int) -> str:
         return wording.value(self._parts.names[key])

@@ -30,12 +30,13 @@ from weaklink.checker.transactions.level import (
     SERIALIZABLE,
     SESSION,
     SNAPSHOT,
+    STRICT,
     STRONG,
     Level,
     implied,
 )
 from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed
-from weaklink.checker.transactions.precedence import APART, ORDER, Versions
+from weaklink.checker.transactions.precedence import APART, ORDER
 from weaklink.checker.transactions.proof import Proof, prove
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget
 
@@ -44,7 +45,6 @@ SWAPS = 300  # of two writers, before an order of two is tried for good
 EASY = 10  # orders tried for a level with more order, where a weaker one is asked for
 HARD = 200  # the same for snapshot isolation, where parallel snapshot isolation is asked for
 
-STRICTEST = Level(SERIALIZABLE, STRONG)
 SLOW = (SERIALIZABLE, SNAPSHOT, PREFIX, PARALLEL, CAUSAL)  # the ones that mostly hold first
 
 
@@ -75,13 +75,13 @@ def judge(observed: Observed, level: Level, budget: Budget) -> Verdict:
 
 
 def judge_all(
-    observed: Observed, budget: Budget, first: Sequence[Level] = (STRICTEST,)
+    observed: Observed, budget: Budget, first: Sequence[Level] = (STRICT,)
 ) -> dict[Level, Verdict]:
     """The verdict on every level. Each is asked only where those on others do not settle it: then
     the order is that of a stronger level, the flaw or proof that of a weaker one. Those that the
     budget does not reach are unknown, but those in `first` are judged in any case."""
-    if not observed.flaws and (search := _Search(observed, STRICTEST, budget)).schedule():
-        return dict.fromkeys(LEVELS, search.valid())
+    if not observed.flaws and (valid := _Search(observed, STRICT, budget).schedule(FEW)):
+        return dict.fromkeys(LEVELS, valid)
     verdicts = {}
     quick = [level for level in LEVELS if level.isolation not in (*SLOW, REPEATABLE)]
     slow = [Level(name, order) for order in ORDERS for name in SLOW]
@@ -135,8 +135,8 @@ def _valid(events: Events, order: Any) -> Verdict:
 def _searched(observed: Observed, level: Level, budget: Budget) -> Verdict:
     """The verdict on a level that needs a search."""
     search = _Search(observed, level, budget)
-    if search.schedule():
-        return search.valid()
+    if valid := search.schedule(FEW):
+        return valid
     for helper in _helpers(level):
         most = EASY if helper.order != level.order else HARD
         verdict = _Search(observed, helper, budget).verdict(most)
@@ -208,7 +208,6 @@ class _Search:
         moments = np.arange(events.halves * events.txns, events.nodes)
         self._wished = np.append(events.end(likely), moments)
         self._size = events.halves * len(happened) + events.moments
-        self._order: Any = None
         self._tries = 0
 
     def verdict(self, most: int | None = None) -> Verdict:
@@ -219,8 +218,8 @@ class _Search:
         try:
             is_open = events.infer()
         except TooWide:
-            if not self._is_parallel and self._swapped(SWAPS) is None:
-                return self.valid()
+            if valid := self.schedule(SWAPS):
+                return valid
             raise
         while True:
             while not is_open:
@@ -235,8 +234,8 @@ class _Search:
                 refuted.append(proof)
                 is_open = events.infer()
             pair = self._swapped(SWAPS)
-            if pair is None:
-                return self.valid()
+            if isinstance(pair, Verdict):
+                return pair
             stopped = self._budget.expired() or (self._tries == most and "too hard")
             if stopped:
                 return self.unknown(stopped)
@@ -246,33 +245,37 @@ class _Search:
             events.before(b, a, GUESS)
             is_open = events.infer(anew=False)
 
-    def schedule(self) -> bool:
-        """Whether a schedule by times comes out, with few swaps. (Parallel snapshot isolation has
-        to know first who sees whom.)"""
-        return not self._is_parallel and self._swapped(FEW) is None
+    def schedule(self, swaps: int) -> Verdict | None:
+        """Valid if a schedule by times succeeds with so many swaps, else None. (Parallel snapshot
+        isolation has to know first who sees whom.)"""
+        came = None if self._is_parallel else self._swapped(swaps)
+        return came if isinstance(came, Verdict) else None
 
-    def _swapped(self, most: int) -> tuple[int, int] | None:
-        """Schedule, and where one waits for itself wish another order of two writers. None once it
-        comes out, else the first pair that stood in the way."""
+    def _swapped(self, most: int) -> Verdict | tuple[int, int]:
+        """Schedule, and swap two writers wherever one waits for itself. Valid once that succeeds,
+        else the first pair that stood in the way."""
         events = self._events
         count = events.count
-        first = pair = self._attempt()
+        first = came = self._attempt()
         wished: set[tuple[int, int]] = set()
-        while pair is not None and pair[0] >= 0 and pair not in wished and len(wished) < most:
-            a, b = pair
+        while isinstance(came, tuple) and len(wished) < most:
+            a, b = came
+            if a < 0 or came in wished:
+                break
             wished.add((b, a))
             events.before(b, a, GUESS)
-            pair = self._attempt()
+            came = self._attempt()
             if self._budget.expired():
                 break
         events.count = count
-        return None if pair is None else first
+        return came if isinstance(came, Verdict) else first
 
-    def _attempt(self) -> tuple[int, int] | None:
-        """Schedule all; None, and the order is kept, or the two writers that stood in the way."""
+    def _attempt(self) -> Verdict | tuple[int, int]:
+        """Schedule all: valid, or the two writers that stood in the way."""
         events = self._events
-        seen = events.observed
-        versions = _no_versions(events) if self._is_parallel else seen.versions
+        seen, versions = events.observed, events.observed.versions
+        if self._is_parallel:  # as if nobody wrote anything: any order that keeps the edges will do
+            versions = versions._replace(first_write=np.zeros_like(versions.first_write))
         before = events.backwards()
         order, count, a, b = events.loop(precedence.schedule)(
             self._wished, events.nodes, events.halves, seen.keys,
@@ -289,8 +292,7 @@ class _Search:
             if reader >= 0:
                 return a, b
         assert self._is_parallel or self._is_right(order), "the order does not explain the reads"
-        self._order = order
-        return None
+        return _valid(events, order)
 
     def _is_right(self, order: Any) -> bool:
         """Run the order on a store, and compare it with all that is known."""
@@ -303,17 +305,7 @@ class _Search:
             order, events.halves, seen.keys, apart, seen.versions, events.reads
         )
 
-    def valid(self) -> Verdict:
-        """The verdict, with the order."""
-        return _valid(self._events, self._order)
-
     def unknown(self, stopped: str) -> Verdict:
         """The verdict where the search may not go on."""
         cause = f"{stopped}: {self._tries} orders of two writers tried, none explains all reads"
         return Verdict(UNKNOWN, cause=cause)
-
-
-def _no_versions(events: Events) -> Versions:
-    """Nobody writes anything: a schedule is then any order that keeps the edges."""
-    sizes = events.txns + 1, 0, events.observed.keys + 1, 0
-    return Versions(*(np.zeros(size, np.int64) for size in sizes))

@@ -67,19 +67,9 @@ ALIASES = {
     REPEATABLE: ("pl-2.99",),
     SERIALIZABLE: ("pl-3", "serializability", "conflict serializable"),
 }
-STRICT = ("strict", "strict serializable", "strict serializability", "pl ss")
-EACH_KEY = ("linearizable keys", "linearizable for each key")
 
 PLAIN, SESSION, STRONG = "", "strong session", "strong"
 ORDERS = (PLAIN, SESSION, STRONG)  # each implies those before it
-
-
-def _words(name: str) -> str:
-    """A name without capitals, hyphens and underscores."""
-    return " ".join(name.lower().replace("_", " ").replace("-", " ").split())
-
-
-_NAMES = {_words(name): level for level, names in ALIASES.items() for name in (level, *names)}
 
 
 class Level(Struct, frozen=True):
@@ -96,13 +86,26 @@ class Level(Struct, frozen=True):
         >>> Level(SERIALIZABLE, STRONG).name, Level(CAUSAL, SESSION).name
         ('strict serializable', 'strong session causal')
         """
-        if self == Level(SERIALIZABLE, STRONG):
-            return "strict serializable"
-        return f"{self.order} {self.isolation}".strip()
+        return "strict serializable" if self == STRICT else f"{self.order} {self.isolation}".strip()
+
+
+def _words(name: str) -> str:
+    """A name without capitals, hyphens and underscores."""
+    return " ".join(name.lower().replace("_", " ").replace("-", " ").split())
 
 
 LEVELS = tuple(Level(name, order) for order in ORDERS for name in WEAKER)
-KEYS = Level(EACH_KEY[1])  # none of these: it neither follows from serializable nor implies it
+STRICT = Level(SERIALIZABLE, STRONG)
+# This is none of LEVELS: it neither follows from serializable nor implies it.
+KEYS = Level("linearizable for each key")
+
+_NAMES = {
+    _words(f"{one.order} {name}"): one
+    for one in LEVELS
+    for name in (one.isolation, *ALIASES[one.isolation])
+}
+_NAMES |= dict.fromkeys(("strict", STRICT.name, "strict serializability", "pl ss"), STRICT)
+_NAMES |= dict.fromkeys(("linearizable keys", KEYS.name), KEYS)
 
 
 def level(name: str) -> Level:
@@ -114,16 +117,9 @@ def level(name: str) -> Level:
     >>> level("strong-session-snapshot-isolation").name, level("REPEATABLE READ").name
     ('strong session snapshot isolation', 'repeatable read')
     """
-    words = _words(name)
-    if words in STRICT:
-        return Level(SERIALIZABLE, STRONG)
-    if words in EACH_KEY:
-        return KEYS
-    for order in (SESSION, STRONG, PLAIN):
-        rest = words.removeprefix(order).strip()
-        if words.startswith(order) and rest in _NAMES:
-            return Level(_NAMES[rest], order)
-    known = [*(each.name for each in LEVELS), EACH_KEY[0]]
+    if _words(name) in _NAMES:
+        return _NAMES[_words(name)]
+    known = [*(each.name for each in LEVELS), "linearizable keys"]
     raise ValueError(f"unknown level {name!r}: {nearest(name, known)}")
 
 

@@ -106,7 +106,7 @@ class Observed(Struct, frozen=True, dict=True):
         order = np.argsort(version, kind="stable")
         first_write = np.searchsorted(txn, np.arange(len(self.happened) + 1))
         first_reader = np.searchsorted(version[order], np.arange(self.keys + len(txn) + 1))
-        return Versions(first_write, key, first_reader, reader[order])
+        return Versions(first_write, key, first_reader, reader[order], version)
 
 
 def observed(parts: Parts) -> Observed:

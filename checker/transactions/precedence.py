@@ -34,12 +34,14 @@ class Writers(NamedTuple):
 class Versions(NamedTuple):
     """Who writes and reads each version: transaction t writes the rows from `first_write[t]` to
     before `first_write[t + 1]`, each a `key`. The version of row w is number `keys` + w, the first
-    one of key x is number x; version v is read by `reader[first_reader[v]:first_reader[v + 1]]`."""
+    one of key x is number x; version v is read by `reader[first_reader[v]:first_reader[v + 1]]`.
+    `of_read` has the version that each read saw."""
 
     first_write: Any
     key: Any
     first_reader: Any
     reader: Any
+    of_read: Any
 
 
 class Edges(NamedTuple):
@@ -193,7 +195,8 @@ def infer(
 
     ORDER  W2 ended before R started: W2 is before W1, or R would have seen it.
     ANTI   W1 is before W2: R started before W2 ended.
-    APART  W2 started before W1 ended: it ended before W1 started (snapshot isolation).
+    APART  W2 started before W1 ended: it ended before W1 started (snapshot isolation). Here
+           `reads` has a row for each write, with W1 as both reader and writer.
 
     An event of a transaction is `halves * t` (its start) or that + `halves` - 1 (its end);
     `to_end`: writers are in the order of their ends alone. `seen` are the clocks that the premises
@@ -205,17 +208,9 @@ def infer(
     event_chain, event_place = position
     width = last.shape[1]
     half = halves - 1
-    rows = len(writers.txn) if rule == APART else len(reader)
-    for i in range(rows):
-        if rule == APART:
-            r = t1 = writers.txn[i]
-            x = writers.key[i]
-            event = halves * t1 + half
-        else:
-            r = reader[i]
-            t1 = origin[i]
-            x = key[i]
-            event = halves * t1 + half if rule == ANTI and t1 >= 0 else halves * r
+    for i in range(len(reader)):
+        r, x, t1 = reader[i], key[i], origin[i]
+        event = halves * t1 + half if rule != ORDER and t1 >= 0 else halves * r
         if not marked[event]:
             continue
         for g in range(writers.first_group[x], writers.first_group[x + 1]):
@@ -270,7 +265,7 @@ def schedule(
     keys. The events as they came, how many, and, where one waited for itself, the last two writers
     on that cycle that stood as they did by chance: the first before the second; else -1, -1."""
     txns = len(versions.first_write) - 1
-    events = halves * txns
+    events, reader = halves * txns, versions.reader
     look = first.copy()  # the next one before each event to look at
     unread = versions.first_reader.copy()  # the next reader of each version to look at
     writer = np.full(keys, -1, np.int32)
@@ -291,13 +286,10 @@ def schedule(
         while top >= 0:
             v = stack[top]
             t = v // halves
-            b = -1
-            other = -1
-            while look[v] < first[v + 1]:
-                if not is_done[before[look[v]]]:
-                    b = before[look[v]]
-                    break
+            while look[v] < first[v + 1] and is_done[before[look[v]]]:
                 look[v] += 1
+            b = before[look[v]] if look[v] < first[v + 1] else -1  # what v waits for
+            other = -1
             if v < events and b < 0:
                 if apart and v % halves == 0:
                     for w in range(versions.first_write[t], versions.first_write[t + 1]):
@@ -311,16 +303,13 @@ def schedule(
                         x = versions.key[w]
                         g = version[x]
                         end = versions.first_reader[g + 1]
-                        while unread[g] < end and is_done[halves * versions.reader[unread[g]]]:
+                        while unread[g] < end and is_done[halves * reader[unread[g]]]:
                             unread[g] += 1
                         j = unread[g]
-                        while j < end:  # its own reads are no reason to wait
-                            r = versions.reader[j]
-                            if r != t and not is_done[halves * r]:
-                                break
-                            j += 1
+                        while j < end and (reader[j] == t or is_done[halves * reader[j]]):
+                            j += 1  # its own reads are no reason to wait
                         if j < end:
-                            b = halves * versions.reader[j]
+                            b = halves * reader[j]
                             other = writer[x]
                             for e in range(first[halves * t], first[halves * t + halves]):
                                 if before[e] == halves * other + halves - 1:
@@ -401,13 +390,12 @@ def commit(
     the two writers whose order, which was chance, should be another one (-1: none was)."""
     txns = len(versions.first_write) - 1
     chain, place = position
-    first_read, read_key, origin = reads
+    first_read, _, origin = reads
     sees = np.full((len(chain), width), -1, np.int32)
     writer = np.full(keys, -1, np.int32)
-    begin = np.full(keys, -1, np.int32)  # the first writer of each key
-    overwrote = np.full(len(versions.key), -1, np.int32)  # who came after the version of each row
-    row = np.full(keys, -1, np.int32)
-    earlier = np.full(len(versions.key), -1, np.int32)  # who came before
+    version = np.arange(keys)  # the newest of each key
+    overwrote = np.full(keys + len(versions.key), -1, np.int32)  # who came after each version
+    earlier = np.full(len(versions.key), -1, np.int32)  # who came before each write
     for i in range(len(order)):
         t = order[i]
         for e in range(first[t], first[t + 1]):
@@ -415,20 +403,12 @@ def commit(
                 sees[t, c] = max(sees[t, c], sees[before[e], c])
         if t < txns:
             for w in range(versions.first_write[t], versions.first_write[t + 1]):
-                x = versions.key[w]
-                u = writer[x]
-                earlier[w] = u
+                u = earlier[w] = writer[versions.key[w]]
                 if u >= 0:
                     for c in range(width):
                         sees[t, c] = max(sees[t, c], sees[u, c])
             for j in range(first_read[t], first_read[t + 1]):
-                x, t1 = read_key[j], origin[j]
-                t2 = begin[x]
-                if t1 >= 0:
-                    w = versions.first_write[t1]
-                    while versions.key[w] != x:
-                        w += 1
-                    t2 = overwrote[w]
+                t1, t2 = origin[j], overwrote[versions.of_read[j]]
                 if t2 < 0 or sees[t, chain[t2]] < place[t2]:
                     continue
                 v = t  # go back to t2 by what must be, until there is only chance
@@ -446,11 +426,8 @@ def commit(
                 return t, t1, t2 if t1 >= 0 else -1
             for w in range(versions.first_write[t], versions.first_write[t + 1]):
                 x = versions.key[w]
-                if writer[x] < 0:
-                    begin[x] = t
-                else:
-                    overwrote[row[x]] = t
-                writer[x], row[x] = t, w
+                overwrote[version[x]] = t
+                writer[x], version[x] = t, keys + w
         sees[t, chain[t]] = max(sees[t, chain[t]], place[t])
     return -1, -1, -1
 
