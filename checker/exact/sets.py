@@ -249,38 +249,24 @@ def kind_of(ops: Sequence[Task], end: int) -> str | None:
     leave it out: removes of what is absent, and "absent", are always legal. A remove without an
     answer may be the one at q, and else is left out.
     """
-    add: Task | None = None
-    there: list[tuple[int, int]] = []  # call and return, of each
-    absent: list[tuple[int, int]] = []
-    removes: list[tuple[int, int]] = []
-    for task in ops:
-        if task.call > end:
-            break
-        if task.f == "add":
-            add = task
-        elif task.f == "remove":
-            removes.append((task.call, _ret(task, end)))
-        elif task.ret <= end:
-            (there if task.result else absent).append((task.call, task.ret))
-    if add is None or (add.ret > end and not there):
+    known = [known_at(task, end) for task in ops if task.call <= end]
+    add = next((task for task in known if task.f == "add"), None)
+    there = [task for task in known if task.f == "contains" and task.result and task.must]
+    if add is None or not (add.must or there):
         return PHANTOM if there else None
-    latest = min([_ret(add, end), *(ret for _, ret in there)])
+    latest = min([add.ret, *map(_RET, there)])
     if latest < add.call:
         return PHANTOM
-    asked = max((call for call, _ in there), default=-1)
-    outside = [*absent, *(remove for remove in removes if remove[1] <= end)]
-    soonest = min((ret for call, ret in outside if call > latest), default=FOREVER)
+    removes = [task for task in known if task.f == "remove"]
+    outside = removes + [task for task in known if task.f == "contains" and not task.result]
+    soonest = min((task.ret for task in outside if task.call > latest), default=FOREVER)
     if soonest == FOREVER:
         return None
-    for call, ret in removes:
-        q = max(call, asked)
-        if q > latest:
-            if q < ret and soonest > q:
-                return None
-        elif max(q, add.call) < ret:
+    asked = max(map(_CALL, there), default=-1)
+    for remove in removes:
+        q = max(remove.call, asked)
+        is_later = latest < q < min(remove.ret, soonest)  # case 1
+        is_at_once = q <= latest and max(q, add.call) < remove.ret  # case 2
+        if is_later or is_at_once:
             return None
     return LOST
-
-
-def _ret(task: Task, end: int) -> int:
-    return task.ret if task.ret <= end else FOREVER

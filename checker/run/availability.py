@@ -47,13 +47,14 @@ class Availability:
             return Result(UNKNOWN, "no operation was answered ok", {"ok": 0})
         faults = intervals(history)
         around_faults = stalls(history, faults)
+        alike = grouped(around_faults, lambda one: f"{one.fault.name} {one.fault.target}".strip())
         worst = max(outages(history), key=lambda o: o.length, default=Outage(0, 0))
         data: dict[str, Any] = {
             "ok": len(oks),
             "longest_ns": worst.length,
             "longest_from_ns": worst.start,
             "recovery": [_recovery(stall, oks) for stall in around_faults],
-            "without_ok": summed(around_faults),
+            "without_ok": {name: _summed(alike[name]) for name in sorted(alike)},
         }
         if self._recovery is not None:
             if silent := not_served_again(history, self._clients, self._recovery):
@@ -86,14 +87,9 @@ def _lengths(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
     return {f"{f}_ns": outage.length for f, outage in outages.items()}
 
 
-def summed(stalls: Sequence[Stall]) -> dict[str, dict[str, Any]]:
-    """For each kind of fault and target, "kill tail": how often it was, and of each f the median
-    and the longest of the times without an ok around its start."""
-    groups = grouped(stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip())
-    return {name: _summed(groups[name]) for name in sorted(groups)}
-
-
 def _summed(alike: Sequence[Stall]) -> dict[str, Any]:
+    """How often one kind of fault hit one target. For each f, the median and the longest of the
+    times without an ok around its start."""
     figures: dict[str, Any] = {"times": len(alike)}
     for f in alike[0].begun:
         lengths = [stall.begun[f].length for stall in alike]

@@ -34,14 +34,11 @@ class Convergence:
     def check(self, history: History, budget: Budget) -> Result:
         """Invalid where two nodes differ that have come equally far; unknown where one is behind,
         or where fewer than two, or not all that answered clients, said what they hold."""
-        dumps, kinds = history.dumps, _groups(history.dumps)
-        if self._nodes:
-            dumps = {n: d for n, d in history.dumps.items() if n in self._nodes}
-            others = {n: d for n, d in history.dumps.items() if n not in self._nodes}
-            kinds = [*_groups(dumps), *alike(others)]
+        dumps = {n: d for n, d in history.dumps.items() if n in self._nodes or not self._nodes}
+        others = {n: d for n, d in history.dumps.items() if n not in dumps}
         data = {"digests": {node: dump.digest for node, dump in sorted(history.dumps.items())}}
         late: list[str] = []
-        for some in kinds:
+        for some in [*_groups(dumps), *alike(others)]:
             lagging = _behind(some)
             late += lagging.values()
             digests = {node: some[node].digest for node in sorted(some) if node not in lagging}
@@ -66,18 +63,18 @@ class Convergence:
 
 
 def _behind(dumps: Mapping[NodeId, Dump]) -> dict[NodeId, str]:
-    """How far each node has come, in words, whose state is another than that of the node that has
-    come farthest, and whose log is the beginning of that one's, as far back as both are kept."""
-    lagging = {}
-    farthest = max(dumps.values(), key=_reach, default=None)
-    for node, dump in sorted(dumps.items()):
-        if farthest is None or dump.digest == farthest.digest or _reach(dump) >= _reach(farthest):
-            continue
-        there = _by_index(farthest)
-        log = _by_index(dump)
-        if all(_is_alike(line, there.get(index, line)) for index, line in log.items()):
-            lagging[node] = f"{node} has {_reach(dump)} of {_reach(farthest)} log entries"
-    return lagging
+    """The nodes that are behind, each with how far it has come, in words. Such a node's state
+    differs from that of the farthest node. Its log is the beginning of that node's log, as far back
+    as both are kept."""
+    logs = {node: _by_index(dump) for node, dump in dumps.items()}
+    reach = {node: max(log, default=0) for node, log in logs.items()}
+    top = max(reach, key=reach.__getitem__)
+    return {
+        node: f"{node} has {reach[node]} of {reach[top]} log entries"
+        for node in sorted(dumps)
+        if reach[node] < reach[top] and dumps[node].digest != dumps[top].digest
+        if all(_is_alike(line, logs[top].get(index, line)) for index, line in logs[node].items())
+    }
 
 
 def _by_index(dump: Dump) -> dict[int, Any]:
@@ -93,11 +90,6 @@ def _is_alike(line: Any, other: Any) -> bool:
     is like any."""
     ends = (one.get("type") == "snapshot" for one in (line, other) if isinstance(one, dict))
     return line == other or any(ends)
-
-
-def _reach(dump: Dump) -> int:
-    """The index of a log's last line; 0 for one that has none."""
-    return max(_by_index(dump), default=0)
 
 
 def _groups(dumps: Mapping[NodeId, Dump]) -> list[dict[NodeId, Dump]]:
