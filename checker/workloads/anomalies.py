@@ -145,7 +145,7 @@ class CausalReverse(KeyByKey):
         writes: dict[Hashable, Call] = {}
         for call in calls_of(calls, "write"):
             writes.setdefault(element(call.invoke.value), call)
-        called = {value: write.invoke.time for value, write in writes.items()}
+        place = {value: i for i, value in enumerate(writes)}  # in the order of their calls
         acked = dict.fromkeys(writes, FOREVER)
         for write in reversed(by_end(answered(calls, "write"))):
             acked[element(write.invoke.value)] = write.end
@@ -158,8 +158,8 @@ class CausalReverse(KeyByKey):
             seen = writes.keys() & set(elements(read))
             if not seen:
                 continue
-            latest = max(seen, key=called.__getitem__)
-            since = called[latest]
+            latest = writes[max(seen, key=place.__getitem__)]
+            since = latest.invoke.time
             due = bisect_left(times, since)  # acknowledged before the latest was called
             if due == sum(map(since.__gt__, map(acked.__getitem__, seen))):
                 continue
@@ -168,7 +168,7 @@ class CausalReverse(KeyByKey):
                 missing = [value for value in order[:due] if value not in seen]
                 row = {name: v for name, v in shown(read.last).items() if name != "value"}
                 errors.append(row | {"missing": in_order(missing), "expected-count": due})
-                wrong = wrong or _unseen(read, writes[latest], writes[missing[0]])
+                wrong = wrong or _unseen(read, latest, writes[missing[0]])
         data = {"errors": errors, "error-count": count}
         return OfKey(data, wrong, None if reads else "no read was answered")
 
