@@ -61,11 +61,11 @@ class Finding(Struct, frozen=True):
     revision: int
     what: str
     operations: tuple[int, ...] = ()
-    watch: tuple[int, int] | None = None
     key: str | None = None
     expected: str = ""
     got: str = ""
     is_sure: bool | None = None
+    watch: tuple[int, int] | None = None
 
     @property
     def violation(self) -> Violation:

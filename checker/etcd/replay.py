@@ -142,8 +142,11 @@ class _Replay:
                 self.first[finding.promise] = finding
             self.times[finding.promise] += 1
 
-    def _is_sure(self, finding: Finding) -> bool:
-        return finding.revision < self.doubt if finding.is_sure is None else finding.is_sure
+    def _keep_if_sure(self, finding: Finding) -> bool:
+        is_sure = finding.revision < self.doubt if finding.is_sure is None else finding.is_sure
+        if is_sure:
+            self._keep([finding])
+        return is_sure
 
     def _begins_empty(self) -> bool:
         """False where the report cannot account for the first revision, and nobody saw it empty."""
@@ -157,17 +160,20 @@ class _Replay:
     # --- forward, and back
 
     def _search(self) -> None:
+        """Fill the gaps in one way after another, until all fits or a finding is sure."""
         furthest: Finding | None = None
         self._read(1)
         while True:
             unsure = self._forward()
-            is_whole = unsure is None and self._store.revision == self._last
             if self.first or unsure is None:
-                later = [*self._misinformed(), *(self._mistimed() if is_whole else ())]
-                unsure = min(later, key=lambda finding: finding.revision, default=None)
-            if self.first or unsure is None:
-                assert self.first or is_whole
-                return
+                is_whole = unsure is None and self._store.revision == self._last
+                of_watches = self._told.compare(self._store.log)
+                later = [finding for finding in of_watches if not self._keep_if_sure(finding)]
+                later += self._mistimed() if is_whole else ()
+                if self.first or not later:
+                    assert self.first or is_whole
+                    return
+                unsure = min(later, key=lambda finding: finding.revision)
             if furthest is None or unsure.revision > furthest.revision:
                 furthest = unsure
             if not self._back(unsure):
@@ -182,13 +188,12 @@ class _Replay:
             writer = self._line.writer.get(revision)
             wrong = self._fill(revision) if writer is None else self._redo(writer, revision)
             if wrong:
-                if not self._is_sure(wrong):
+                if not self._keep_if_sure(wrong):
                     return wrong
-                self._keep([wrong])
                 self._store.rewind(revision - 1)
                 return None
             if writer is None and revision not in self._makers:
-                return None  # filled with what a watch was not told: `_misinformed` says so
+                return None  # filled with what a watch was not told: `Told.compare` says so
             if unsure := self._read(revision):
                 return unsure
         return None
@@ -206,14 +211,6 @@ class _Replay:
                 return True
             self._choices.pop()
         return False
-
-    def _misinformed(self) -> Iterator[Finding]:
-        """Keeps what is sure to be wrong with watches, and gives the rest."""
-        for finding in self._told.compare(self._store.log):
-            if self._is_sure(finding):
-                self._keep([finding])
-            else:
-                yield finding
 
     def _mistimed(self) -> Iterator[Finding]:
         """What is wrong with the times, now that the gaps have been filled."""
@@ -240,9 +237,8 @@ class _Replay:
             self._tick()
             if wrong := self._redo(number, revision):
                 self._store.rewind(revision)
-                if not self._is_sure(wrong):
+                if not self._keep_if_sure(wrong):
                     return wrong
-                self._keep([wrong])
         return None
 
     def _redo(self, number: int, revision: int) -> Finding | None:
@@ -270,9 +266,7 @@ class _Replay:
         key, value = store.log[-1][0].effect
         promise = "lease" if isinstance(request, Revoke) else "revision"
         what = f"a request that was answered at revision {revision} did not change the store"
-        return Finding(
-            promise, revision, what, (number,), None, key, change(key, value), "no change"
-        )
+        return Finding(promise, revision, what, (number,), key, change(key, value), "no change")
 
     def _compare_txn(
         self, number: int, revision: int, txn: Txn, expected: Done, got: Done
@@ -291,7 +285,7 @@ class _Replay:
             pairs = zip(*results, strict=True)
             wrong = (self._compare("transaction", number, revision, *pair) for pair in pairs)
             return next(filter(None, wrong), None)
-        return Finding("transaction", revision, what, (number,), None, key, said[0], said[1])
+        return Finding("transaction", revision, what, (number,), key, said[0], said[1])
 
     def _compare(
         self, promise: str, number: int, revision: int, expected: Found, got: Found | None
@@ -312,14 +306,12 @@ class _Replay:
                     is_sure = not agrees(has, KeyValue(key, saw.value, saw.mod_revision)) or None
                 shown = (number,) if writer in (None, number) else (number, writer)
                 what = f"key {quoted(key)} was read wrongly at revision {revision}"
-                return Finding(
-                    promise, revision, what, shown, None, key, held(has), held(saw), is_sure
-                )
+                return Finding(promise, revision, what, shown, key, held(has), held(saw), is_sure)
         for name in ("count", "deleted"):
             said = [str(getattr(found, name)) for found in (expected, got)]
             if said[0] != said[1]:
                 what = f"{name.title()} is wrong in an answer at revision {revision}"
-                return Finding(promise, revision, what, (number,), None, None, said[0], said[1])
+                return Finding(promise, revision, what, (number,), None, said[0], said[1])
         return None
 
     def _lacks_lease(self, request: Request, revision: int) -> tuple[int, list[int]] | None:
@@ -371,7 +363,7 @@ class _Replay:
             and not any(
                 keys == EVERYTHING
                 and all(len(leases.get(effect, ())) < 2 for effect in effects)
-                and not any(self._is_txn(number) for number in line.unsure.get(revision, ()))
+                and not any(type(self._request(n)) is Txn for n in line.unsure.get(revision, ()))
                 for keys, effects in self._told.sights.get(revision, ())
             )
         }
@@ -388,9 +380,6 @@ class _Replay:
                     self._lasted[name] = max(revision, self._lasted.get(name, 0))
                     if kv.mod_revision in self._unseen:
                         self._read_in[kv.mod_revision].add((kv.key, hashed(kv.value)))
-
-    def _is_txn(self, number: int) -> bool:
-        return self._report.operation(number).input.txn is not None
 
     def _request(self, number: int) -> Request:
         return self._line.unanswered.get(number) or self._report.operation(number).input.request
@@ -505,7 +494,7 @@ class _Replay:
                 later = [(0, line.newest[1])]
             shown, watch = ([min(later)[1]], None) if later else ([], self._told.newest[1])
         key = min((key for key, _ in seen), default=None)
-        return Finding("revision", revision, what, tuple(shown[:1]), watch, key, is_sure=is_sure)
+        return Finding("revision", revision, what, (*shown[:1],), key, is_sure=is_sure, watch=watch)
 
 
 def _effects(request: Txn | Revoke) -> set[tuple[Effect, int]]:

@@ -12,13 +12,14 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import groupby, islice
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from weaklink.checker.etcd.finding import Finding, change, held, quoted
 from weaklink.checker.etcd.store import Change, Effect, agrees, hashed
 from weaklink.harness.readers.etcd import PUT, Event, Report, Watched
 
 Log = Sequence[tuple[Change, ...]]
 Sight = tuple[Watched, frozenset[Effect]]  # all that a watch of these keys saw of a revision
-_Wrong = tuple[str, str, str | None, str, str]  # promise, what, key, expected, got
 
 EVERYTHING = Watched(with_prefix=True)
 _REVISION = attrgetter("revision")
@@ -75,7 +76,7 @@ class Told:
                 if response.revision < max(last, progress):
                     what = f"a progress notification for revision {response.revision} came after "
                     what += f"an event of {last}" if last > progress else f"one for {progress}"
-                    return Finding("bookmarkable", response.revision, what, (), (number, nth))
+                    return Finding("bookmarkable", response.revision, what, watch=(number, nth))
                 progress = response.revision
             if last > newest[0] or progress > newest[0]:
                 newest = (last if last > progress else progress), (number, nth)
@@ -105,7 +106,7 @@ class Told:
         else:
             promise, how = "bookmarkable", f"came after a progress notification for {progress}"
         what = f"{change(*_effect(event))} of revision {revision} {how}"
-        return Finding(promise, revision, what, (), (number, nth), event.key)
+        return Finding(promise, revision, what, key=event.key, watch=(number, nth))
 
     def _compare(self, number: int, log: Log) -> Finding | None:
         asked, responses = self._report.watch(number)
@@ -113,27 +114,27 @@ class Told:
         for nth, response in enumerate(responses, 1):
             self._tick()
             for revision, events in groupby(response.events or (), _REVISION):
-                if 0 < due < revision and (missed := _next_change(asked, log, due, revision)):
+                if 0 < due < revision and (missed := _missed(asked, log, due, revision)):
                     got = f"{change(*_effect(next(events)))} of revision {revision}"
                     promise = "resumable" if due == asked.revision else "reliable"
-                    return _missed(promise, asked, *missed, got, (number, nth))
+                    return replace(missed, promise=promise, got=got, watch=(number, nth))
                 if revision >= len(log):
                     return None
-                if wrong := self._differs(asked, revision, events, log[revision]):
-                    return Finding(wrong[0], revision, wrong[1], (), (number, nth), *wrong[2:])
+                if wrong := self._differs(asked, events, log, revision):
+                    return replace(wrong, watch=(number, nth))
                 due = revision + 1
             if response.is_progress_notify:
-                if due and (missed := _next_change(asked, log, due, response.revision + 1)):
+                if due and (missed := _missed(asked, log, due, response.revision + 1)):
                     got = f"a progress notification for revision {response.revision}"
-                    return _missed("reliable", asked, *missed, got, (number, nth))
+                    return replace(missed, got=got, watch=(number, nth))
                 due = max(due, response.revision + 1)
         return None
 
     def _differs(
-        self, asked: Watched, revision: int, events: Iterable[Event], changes: tuple[Change, ...]
-    ) -> _Wrong | None:
+        self, asked: Watched, events: Iterable[Event], log: Log, at: int
+    ) -> Finding | None:
         """How the events of a revision differ from its changes, whatever their order."""
-        left = {one.key: one for one in changes}
+        left = {one.key: one for one in log[at]}
         for event in events:
             key, one = event.key, left.pop(event.key, None)
             value = event.value if event.type == PUT else None
@@ -141,35 +142,32 @@ class Told:
                 (one.new and one.new.value) != value and one.effect != _effect(event)
             ):
                 expected = change(*one.effect) if one else f"no change of {quoted(key)}"
-                what = f"an event of revision {revision} never happened"
-                return "reliable", what, key, expected, change(*_effect(event))
+                what = f"an event of revision {at} never happened"
+                return Finding("reliable", at, what, (), key, expected, change(*_effect(event)))
             # A compaction may have taken the previous value away, so it may be missing.
-            if event.prev_value and not agrees(one.old, event.prev_value):
-                what = f"the value of {quoted(key)} before revision {revision} is wrong"
-                return "prev-value", what, key, held(one.old), held(event.prev_value)
+            if (previous := event.prev_value) and not agrees(one.old, previous):
+                what = f"the value of {quoted(key)} before revision {at} is wrong"
+                return Finding("prev-value", at, what, (), key, held(one.old), held(previous))
             if self._says_create and bool(event.is_create) != (one.old is None):
-                what = f"{change(*one.effect)} of revision {revision} has the wrong IsCreate"
+                what = f"{change(*one.effect)} of revision {at} has the wrong IsCreate"
                 said = ("true", "false") if one.old is None else ("false", "true")
-                return "is-create", what, key, *said
-        for key in left:
+                return Finding("is-create", at, what, (), key, *said)
+        for key, one in left.items():
             if asked.covers(key):
-                what = f"a part of revision {revision} is missing"
-                return "atomic", what, key, change(*left[key].effect), "no such event"
+                what = f"a part of revision {at} is missing"
+                return Finding("atomic", at, what, (), key, change(*one.effect), "no such event")
         return None
 
 
-def _next_change(asked: Watched, log: Log, first: int, end: int) -> tuple[int, Change] | None:
-    """The first change of a watch's keys from one revision up to another, with its revision."""
-    changes = ((at, one) for at in range(first, min(end, len(log))) for one in log[at])
-    return next(((at, one) for at, one in changes if asked.covers(one.key)), None)
-
-
-def _missed(
-    promise: str, asked: Watched, revision: int, one: Change, got: str, watch: tuple[int, int]
-) -> Finding:
-    what = f"the watch missed revision {revision}"
-    is_sure = (asked.with_prefix and not asked.key) or None  # every revision changes some key
-    return Finding(promise, revision, what, (), watch, one.key, change(*one.effect), got, is_sure)
+def _missed(asked: Watched, log: Log, first: int, end: int) -> Finding | None:
+    """The first change of a watch's keys from one revision up to another, as one that it missed."""
+    for revision in range(first, min(end, len(log))):
+        for one in log[revision]:
+            if asked.covers(one.key):
+                what, missed = f"the watch missed revision {revision}", change(*one.effect)
+                is_sure = (asked.with_prefix and not asked.key) or None  # any change would do
+                return Finding("reliable", revision, what, (), one.key, missed, is_sure=is_sure)
+    return None
 
 
 def _effect(event: Event) -> Effect:
