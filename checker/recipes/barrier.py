@@ -170,15 +170,15 @@ def _early(one: Round, size: int) -> Iterator[Violation]:
             names = " and ".join(f"participant {slot}" for slot in absent)
             text += f" only {size - len(absent)} of {size} had asked to enter: {names} had not"
             late = [call for call in one.asked if _slot(call) in absent][:1]
-            forces = [edge(enter, call, "rt", "began before it asked") for call in late]
+            edges = [edge(enter, call, "rt", "began before it asked") for call in late]
         elif last and _came(last) > began:
             came = zxid(_came(last))
             text += f" {who(last)} entered it only at zxid {came}"
-            late, forces = [last], [edge(enter, last, "zxid", f"{zxid(began)}, then {came}")]
+            late, edges = [last], [edge(enter, last, "zxid", f"{zxid(began)}, then {came}")]
         else:
             continue
-        forces += [edge(call, enter, "barrier", "must enter first") for call in late]
-        yield Violation(EARLY, text, enter, late, forces)
+        edges += [edge(call, enter, "barrier", "must enter first") for call in late]
+        yield Violation(EARLY, text, enter, late, edges)
 
 
 def _left_early(one: Round) -> Iterator[Violation]:
@@ -222,13 +222,13 @@ def _too_soon(rule: Rule, text: str, call: Call, at: int, other: Member) -> Viol
     is_gone = other.over == other.went
     last, what = (other.leave, "deleted its znode") if is_gone else (other.compute, "computed")
     assert last is not None
-    forces = (
+    edges = (
         edge(other.enter, last, "rt", f"in it from zxid {zxid(_came(other.enter))} on"),
         edge(call, last, "zxid", f"{zxid(at)}, then {zxid(other.over)}"),
         edge(last, call, "barrier", "must be over first"),
     )
     text += f" {what} only at zxid {zxid(other.over)}"
-    return Violation(rule, text, call, (other.enter, last), forces)
+    return Violation(rule, text, call, (other.enter, last), edges)
 
 
 class Pace:

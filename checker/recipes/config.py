@@ -93,26 +93,25 @@ def _is_ordered(group: Sequence[Call]) -> bool:
     return all(
         one.completion is not None
         and one.end <= other.invoke.time
-        and _number(one) < _number(other)
+        and _config(one) < _config(other)
         for one, other in pairwise(asked)
     )
 
 
-def _number(call: Call) -> int:
-    return number(call.invoke.value) or 0
+def _config(call: Call) -> int:
+    """The configuration that was written, or that a whole read found."""
+    return call.result[0] if call.invoke.f == "read" else number(call.invoke.value) or 0
 
 
 def _violations(group: Sequence[Call]) -> Iterator[Violation]:
     """C1 and C2 for each read; the other rules for those that keep these."""
-    asked = {_number(call): call for call in calls_of(group, "configure")}
+    asked = {_config(call): call for call in calls_of(group, "configure")}
     whole: list[Call] = []
     for read in filter(parts_of, calls_of(group, "read")):
-        writers = [(v, None if number(v) is None else asked.get(v)) for v in read.result]
-        strange = [(value, call) for value, call in writers if not _is_possible(call, read)]
         if None in read.result:
             yield _unwritten(read, asked)
-        elif strange:
-            yield _nowhere(read, *strange[0])
+        elif strange := next(_nowhere(read, asked), None):
+            yield strange
         elif len(set(read.result)) > 1:
             yield _mix(read, asked)
         else:
@@ -122,22 +121,19 @@ def _violations(group: Sequence[Call]) -> Iterator[Violation]:
         yield from _zxids(whole, asked)
 
 
-def _is_possible(call: Call | None, read: Call) -> bool:
-    """Whether a read can have seen (a part of) a configuration."""
-    return call is not None and not call.is_failed and call.invoke.time <= read.end
-
-
-def _nowhere(read: Call, value: Any, call: Call | None) -> Violation:
-    if call is None:
-        why = "which nobody asked for"
-    elif call.is_failed:
-        why = f"which {who(call)} was told had not been written"
-    else:
-        why = f"which {who(call)} asked for only later"
-    text = f"{who(read)} read configuration {value} of key {read.invoke.key}, {why}"
-    core = () if call is None else (call,)
-    forces = tuple(edge(c, read, "wr", str(value)) for c in core)
-    return Violation(UNASKED, text, read, core, forces)
+def _nowhere(read: Call, asked: dict[int, Call]) -> Iterator[Violation]:
+    """C2: the parts of a read that it cannot have seen."""
+    for value in read.result:
+        if number(value) is None or (call := asked.get(value)) is None:
+            core, why = [], "which nobody asked for"
+        elif call.is_failed:
+            core, why = [call], f"which {who(call)} was told had not been written"
+        elif call.invoke.time > read.end:
+            core, why = [call], f"which {who(call)} asked for only later"
+        else:
+            continue
+        text = f"{who(read)} read configuration {value} of key {read.invoke.key}, {why}"
+        yield Violation(UNASKED, text, read, core, [edge(c, read, "wr", str(value)) for c in core])
 
 
 def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
@@ -149,8 +145,8 @@ def _unwritten(read: Call, asked: dict[int, Call]) -> Violation:
         f"{part} had never been written, so no configuration was ready"
     )
     core = tuple(call for call in asked.values() if call.invoke.time <= read.end)[:1]
-    forces = tuple(edge(read, call, "rw", f"part {part} is nothing yet") for call in core)
-    return Violation(EARLY, text, read, core, forces)
+    edges = tuple(edge(read, call, "rw", f"part {part} is nothing yet") for call in core)
+    return Violation(EARLY, text, read, core, edges)
 
 
 def _mix(read: Call, asked: dict[int, Call]) -> Violation:
@@ -162,10 +158,10 @@ def _mix(read: Call, asked: dict[int, Call]) -> Violation:
         f"{who(read)} read {seen} of key {read.invoke.key}: of {len(seen)} parts {parts}, so "
         f"{who(new)} was writing {changed} meanwhile, and the reader did not begin again"
     )
-    forces = [edge(asked[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
+    edges = [edge(asked[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
     old = next(i for i, value in enumerate(seen) if value != changed)
-    forces.append(edge(read, new, "rw", f"part {old + 1} is not {changed} yet"))
-    return Violation(MIX, text, read, tuple(asked[n] for n in numbers), forces)
+    edges.append(edge(read, new, "rw", f"part {old + 1} is not {changed} yet"))
+    return Violation(MIX, text, read, tuple(asked[n] for n in numbers), edges)
 
 
 def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
@@ -178,17 +174,12 @@ def _sessions(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violati
                 yield _older(call, before, asked, f"its session had seen {_config(before)} before")
 
 
-def _config(call: Call) -> int:
-    """The configuration that a whole read found, or that was written."""
-    return call.result[0] if call.invoke.f == "read" else _number(call)
-
-
 def _older(read: Call, before: Call, asked: dict[int, Call], why: str) -> Violation:
     old, new = _config(read), _config(before)
     text = f"{who(read)} read configuration {old} of key {read.invoke.key}, though {why}"
-    forces = [edge(asked[old], read, "wr", str(old)), edge(read, before, "rw", f"before {new}")]
-    forces.append(edge(before, read, "rt", f"{new} was seen"))
-    return Violation(BACK, text, read, (asked[old], before), forces)
+    edges = [edge(asked[old], read, "wr", str(old)), edge(read, before, "rw", f"before {new}")]
+    edges.append(edge(before, read, "rt", f"{new} was seen"))
+    return Violation(BACK, text, read, (asked[old], before), edges)
 
 
 def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
@@ -207,5 +198,5 @@ def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]
                 f"{at_zxid(read)}, though {who(write)} made {_config(write)} ready only "
                 f"{at_zxid(write)}"
             )
-            forces = (edge(write, read, "wr", str(_config(read))), then(read, write, "ww"))
-            yield Violation(EARLY, text, read, (write,), forces)
+            edges = (edge(write, read, "wr", str(_config(read))), then(read, write, "ww"))
+            yield Violation(EARLY, text, read, (write,), edges)

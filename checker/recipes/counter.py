@@ -103,8 +103,8 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
                 f"and {at_zxid(b)}: the second was made of what had been there before the first, "
                 "which is lost"
             )
-            forces = (then(a, b), edge(b, a, "unseen", f"made {value} of {value - 1}"))
-            yield Violation(LOST, text, b, (a,), forces)
+            edges = (then(a, b), edge(b, a, "unseen", f"made {value} of {value - 1}"))
+            yield Violation(LOST, text, b, (a,), edges)
 
 
 def _is_duplicate(call: Call, other: Call) -> bool:
@@ -147,8 +147,8 @@ def _set_back(text: str, call: Call, before: Call, after: Edge, label: str) -> V
     """A call that comes `after` another, with a value that cannot."""
     is_read = call.invoke.f == "read"
     rule = LOST if is_read and _value(call) < _value(before) else BACK
-    forces = (after, edge(call, before, "unseen" if is_read else "order", label))
-    return Violation(rule, text, call, (before,), forces)
+    edges = (after, edge(call, before, "unseen" if is_read else "order", label))
+    return Violation(rule, text, call, (before,), edges)
 
 
 def _unmade(
@@ -160,23 +160,16 @@ def _unmade(
     named = grouped(unsure, lambda call: number(call.result))
     free = sorted(call.invoke.time for call in named.get(None, ()))
     values = set(map(_value, increments))
-    used = 0
-    for value, first in _firsts(seen):
-        if value in values or (value in named and named[value][0].invoke.time <= first.end):
-            continue
-        used += 1
-        if used > bisect_right(free, first.end):
-            yield _nobody(value, first, increments)
-            return
-
-
-def _firsts(seen: Sequence[Call]) -> Iterator[tuple[int, Call]]:
-    """Every value from 1 on, with the first that saw it or a higher one."""
-    reached = 0
-    for call in seen:
-        for value in range(reached + 1, _value(call) + 1):
-            yield value, call
-        reached = max(reached, _value(call))
+    used = reached = 0
+    for first in seen:  # it is the first to see these values, or a higher one
+        for value in range(reached + 1, _value(first) + 1):
+            if value in values or (value in named and named[value][0].invoke.time <= first.end):
+                continue
+            used += 1
+            if used > bisect_right(free, first.end):
+                yield _nobody(value, first, increments)
+                return
+        reached = max(reached, _value(first))
 
 
 def _nobody(value: int, first: Call, increments: Sequence[Call]) -> Violation:
@@ -186,5 +179,5 @@ def _nobody(value: int, first: Call, increments: Sequence[Call]) -> Violation:
         f"{_did(first)}{since}: no increment that was answered made {value}, nor can one of "
         "unknown outcome have made it"
     )
-    forces = [edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last]
-    return Violation(TWICE, text, first, last, forces)
+    edges = [edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last]
+    return Violation(TWICE, text, first, last, edges)

@@ -76,8 +76,8 @@ def _fell(turns: Turns) -> Iterator[Violation]:
             f"along, though {who(a)} with the newer token {high} had led since zxid "
             f"{zxid(a.position)}"
         )
-        forces = (then(a, b, "zxid"), edge(b, a, "token", f"{low} is below {high}"))
-        yield Violation(FELL, text, b, (a,), forces)
+        edges = (then(a, b, "zxid"), edge(b, a, "token", f"{low} is below {high}"))
+        yield Violation(FELL, text, b, (a,), edges)
 
 
 def _went_on(turns: Turns) -> Iterator[Violation]:
@@ -92,11 +92,11 @@ def _went_on(turns: Turns) -> Iterator[Violation]:
                 f"leads by, token {token}, is of session {owner}: that one was over, and its "
                 "client knew"
             )
-            forces = (
+            edges = (
                 edge(section.acquire, call, "rt", f"token {token}"),
                 edge(call, section.acquire, "token", "of a session that was over"),
             )
-            yield Violation(AFTER, text, call, (section.acquire,), forces)
+            yield Violation(AFTER, text, call, (section.acquire,), edges)
 
 
 def _is_stopped(call: Call) -> bool:

@@ -237,8 +237,8 @@ def twice(turns: Turns) -> Iterator[Violation]:
         b, token = section.acquire, zxid(section.token)
         if (a := first.setdefault(section.token, b)) is not b:
             text = f"{who(a)} and {who(b)} were both given {token}, which is one znode's"
-            forces = (edge(a, b, "zxid", token), edge(b, a, "zxid", token))
-            yield Violation(TWICE, text, b, (a,), forces)
+            edges = (edge(a, b, "zxid", token), edge(b, a, "zxid", token))
+            yield Violation(TWICE, text, b, (a,), edges)
 
 
 def went_back(turns: Turns) -> Iterator[Violation]:
@@ -249,8 +249,8 @@ def went_back(turns: Turns) -> Iterator[Violation]:
         if (a := highest_before(b)) and _token(a) > _token(b):
             old, new = zxid(_token(b)), zxid(_token(a))
             text = f"{who(b)} was given {old}, though {who(a)} had been given {new} before it asked"
-            forces = (edge(a, b, "rt"), edge(b, a, "token", f"{old} is below {new}"))
-            yield Violation(BACK, text, b, (a,), forces)
+            edges = (edge(a, b, "rt"), edge(b, a, "token", f"{old} is below {new}"))
+            yield Violation(BACK, text, b, (a,), edges)
 
 
 def two(turns: Turns) -> Iterator[Violation]:
@@ -272,8 +272,8 @@ def _both(earlier: Section, b: Call) -> Violation:
         f"{zxid(a.position)} on, {speech.gave} only {at_zxid(release)}"
     )
     first = edge(release, b, "token", "must be over first")
-    forces = (then(a, b, "zxid"), then(b, release, "zxid"), first)
-    return Violation(speech.two, text, b, (a, release), forces)
+    edges = (then(a, b, "zxid"), then(b, release, "zxid"), first)
+    return Violation(speech.two, text, b, (a, release), edges)
 
 
 def stale(turns: Turns, *, guarded: bool = True) -> Iterator[Violation]:
@@ -292,17 +292,17 @@ def _overtaken(old: Section, late: Call, new: Section, before: Call) -> Violatio
     speech, a, b = old.speech, zxid(old.token), zxid(new.token)
     if before is new.acquire:
         did = f"{who(before)} had {speech.had} with token {b} since zxid {zxid(before.position)}"
-        forces = [then(before, late, "zxid")]
+        edges = [then(before, late, "zxid")]
     else:
         did = f"{wording.say(before)} with the newer token {b} had been {at_zxid(before)}"
-        forces = [edge(new.acquire, before, "rt", f"token {b}"), then(before, late)]
-    forces.insert(0, edge(old.acquire, late, "rt", f"token {a}"))
-    forces.append(edge(late, new.acquire, "token", f"{a} is below {b}"))
+        edges = [edge(new.acquire, before, "rt", f"token {b}"), then(before, late)]
+    edges.insert(0, edge(old.acquire, late, "rt", f"token {a}"))
+    edges.append(edge(late, new.acquire, "token", f"{a} is below {b}"))
     text = (
         f"{wording.say(late)} with token {a} was accepted {at_zxid(late)}, though {did}: "
         f"{who(late)} {speech.lost}"
     )
-    return Violation(speech.stale, text, late, (old.acquire, new.acquire, before), forces)
+    return Violation(speech.stale, text, late, (old.acquire, new.acquire, before), edges)
 
 
 class Atomicity:

@@ -137,8 +137,8 @@ def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
                 continue
             text = f"{who(a)} and {who(b)} both took {what} of queue {b.invoke.key}, "
             text += f"{at_zxid(a)} and {at_zxid(b)}"
-            forces = (edge(a, b, "order", f"took {what}"), edge(b, a, "order", f"took {what}"))
-            yield Violation(TWICE, text, b, (a,), forces)
+            edges = (edge(a, b, "order", f"took {what}"), edge(b, a, "order", f"took {what}"))
+            yield Violation(TWICE, text, b, (a,), edges)
             break
 
 
@@ -164,16 +164,16 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
             continue
         text = f"{who(take)} took {_value(take)} as item {_item(take)} of queue {take.invoke.key}, "
         core = () if put is None else (put,)
-        forces = tuple(edge(one, take, "taken", str(_value(take))) for one in core)
-        yield Violation(NOWHERE, text + why, take, core, forces)
+        edges = tuple(edge(one, take, "taken", str(_value(take))) for one in core)
+        yield Violation(NOWHERE, text + why, take, core, edges)
 
 
 def _order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Q3 for puts, or takes, by zxid: numbers must grow."""
     for top, call in setbacks(filter(position_of, calls), _number):
         text = f"{_did(call)}, though {_had(top)} the higher {_item(top)} {at_zxid(top)}"
-        forces = (then(top, call), edge(call, top, "order", f"{_item(call)} is below {_item(top)}"))
-        yield Violation(ORDER, text, call, (top,), forces)
+        edges = (then(top, call), edge(call, top, "order", f"{_item(call)} is below {_item(top)}"))
+        yield Violation(ORDER, text, call, (top,), edges)
 
 
 def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
@@ -182,8 +182,8 @@ def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
     for call in sorted(filter(position_of, calls), key=position_of, reverse=True):
         if first is not None and first.end < call.invoke.time:
             text = f"{_did(call)}, though {_had(first)} item {_item(first)} {at_zxid(first)}"
-            forces = (edge(first, call, "rt"), then(call, first))
-            yield Violation(ORDER, f"{text} before it asked", call, (first,), forces)
+            edges = (edge(first, call, "rt"), then(call, first))
+            yield Violation(ORDER, f"{text} before it asked", call, (first,), edges)
         if first is None or call.end < first.end:
             first = call
 
