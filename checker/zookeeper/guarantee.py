@@ -6,6 +6,14 @@ older than what their session has seen.
 
 Every reply carries the zxid of the state that it was answered from. With it the one legal order is
 known, and each rule is a sort or one replay of the log.
+
+Z1 no two writes share a zxid, and of two updates the one that returned before the other was called
+   has the smaller zxid. A sync counts as an update: it confirms an index that includes every write
+   acknowledged before it, and no write called after it.
+Z2 a session's zxids never decrease, and grow at a write; they begin at the session's own zxid.
+Z4 what a reply has seen was called before the reply.
+Z5 a read after a sync of its session has seen every write acknowledged before the sync was called.
+Z6 is Z2 where the session has moved to another server meanwhile.
 """
 
 from __future__ import annotations
@@ -18,14 +26,13 @@ from weaklink.checker.calls import first_from, greatest_before, greatest_so_far,
 from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others
 from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
-from weaklink.checker.zookeeper.place import Witness, log_rules, misplaced, witness
+from weaklink.checker.zookeeper.place import Witness, log_rules, misplaced
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
     WRITE,
     Request,
     last_line,
-    requests,
     shown,
     who,
     zxid_of,
@@ -36,7 +43,7 @@ from weaklink.checker.zookeeper.tree import Replay
 from weaklink.checker.zookeeper.watch import Watches
 from weaklink.harness.clock import MS, show
 from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.fault_interval import FaultInterval, intervals
+from weaklink.harness.fault_interval import intervals
 from weaklink.harness.gc_paused import gc_paused
 from weaklink.harness.history import History
 from weaklink.harness.wording import zxid
@@ -74,25 +81,19 @@ class ZooKeeperGuarantee:
     def check(self, history: History, budget: Budget) -> Result:
         """Valid, invalid with an anomaly for each kind of violation, or unknown."""
         with gc_paused():
-            asked = requests(history)
-            if not any(r.position is not None for r in asked.requests):
-                return stated(ordered(history, budget), history, None, budget)
-            known = witness(history, asked)
-            result = _by_zxids(history, known, budget)
-            if known.log.why is not None and WRONG_NUMBER.name in result.data["names"]:
-                # Of a service that shows no log: its numbers may count otherwise, if all do.
-                again = _by_zxids(history, known, budget, by_creates=True)
+            known = Witness(history)
+            result = _by_zxids(known, budget) if known.told else ordered(known, budget)
+            if known.log.why is not None and WRONG_NUMBER.name in result.data.get("names", ()):
+                # A service that shows no log may number its znodes in the other way.
+                again = _by_zxids(known, budget, by_creates=True)
                 result = result if WRONG_NUMBER.name in again.data["names"] else again
-            return stated(result, history, known, budget)
+            return stated(result, known, budget)
 
 
-def _by_zxids(
-    history: History, known: Witness, budget: Budget, *, by_creates: bool = False
-) -> Result:
+def _by_zxids(known: Witness, budget: Budget, *, by_creates: bool = False) -> Result:
     """The verdict by as many rules as the budget allows. `by_creates`: see `Replay`."""
     log, replay = known.log, Replay(by_creates=by_creates)
-    watches, comparison = Watches(history, known, replay), Comparison(known, replay)
-    jumps = [fault for fault in intervals(history) if fault.kind == "clock"]
+    watches, comparison = Watches(known, replay), Comparison(known, replay)
     violations: list[Violation] = []
     lacks = None
     for rules in (  # generators: each is only run in its turn, and the last two need the replay
@@ -100,7 +101,7 @@ def _by_zxids(
         misplaced(known),
         order_rules(known, log.births | watches.births),
         comparison.run(),
-        ended_early(known, comparison.closed, jumps),
+        ended_early(known, comparison.closed),
         watches.rules(comparison.closed),
     ):
         violations += rules
@@ -122,7 +123,7 @@ def _by_zxids(
         "names": tally(one.rule.name for one in violations),
     }
     drawn = [shown(one, known.requests) for one in _various(violations)]
-    result = result_of(history, drawn, data, lacks)
+    result = result_of(known.history, drawn, data, lacks)
     return with_others(result, len(violations) - 1, "violation", "violations") if drawn else result
 
 
@@ -153,20 +154,8 @@ def _various(violations: Sequence[Violation]) -> list[Violation]:
 
 
 def order_rules(known: Witness, births: Mapping[str, int]) -> Iterator[Violation]:
-    """What breaks Z1, Z2, Z4, Z5 or Z6. `births` are the zxids at which sessions were made, where
-    that is known.
-
-    Z1 no two writes share a zxid, and of two updates the one that returned before the other was
-      called has the smaller zxid. A sync is an update in real time: it confirms an index, of which
-      every write acknowledged before is part, and every write called afterwards is not.
-    Z2 a session's zxids never decrease, and grow at a write; they begin at the session's own zxid.
-    Z4 what a reply has seen was called before the reply.
-    Z5 a read after a sync of its session has seen every write acknowledged before the sync was
-      called. Z6 is Z2 where the session has moved to another server meanwhile.
-
-    All by prefix maxima, O(n log n). Source: the guarantee is that of the ZooKeeper paper (USENIX
-    ATC 2010, section 2.3): linearizable writes, and FIFO client order.
-    """
+    """What breaks Z1, Z2, Z4, Z5 or Z6, in O(n log n). `births` are the zxids at which sessions
+    were made, where that is known."""
     last_write = greatest_before((r for r in known.writes if not r.is_unsure), zxid_of)
     yield from _shared(known.writes)
     yield from _real_time(known, last_write)
@@ -302,27 +291,23 @@ def _back(r: Request, top: Request) -> Violation:
     return Violation(rule, words, r, (top,), edges, last_line(r, top))
 
 
-def ended_early(
-    known: Witness, closed: Mapping[str, int], jumps: Sequence[FaultInterval]
-) -> Iterator[Violation]:
-    """The sessions that expired within their timeout of a write; `closed` says at which zxid each
-    session ended. Of those that a clock jumped for meanwhile (`jumps`) nothing is said: a leader
-    counts by its own.
+def ended_early(known: Witness, closed: Mapping[str, int]) -> Iterator[Violation]:
+    """The sessions that expired within their timeout of a write. `closed` has the zxid at which
+    each session ended, and the log says its timeout and whether it expired.
 
-    This is a part of Z9: a session expires only when nobody has heard its client for the session's
-    timeout. Who answers a write has heard the client when that was called or later, and so has the
-    leader that put it into the log; any later leader gives each session its whole timeout anew. So
-    between the call of a write and the end of its session by expiry the timeout must pass. A read
-    is no such proof: a server that is cut off answers reads, and nobody else hears of it.
+    This is a part of Z9: a session expires only when nobody has heard its client for its timeout.
+    The leader that logs a write hears the client after the write's call, and a later leader gives
+    each session its whole timeout anew. A read proves nothing, since a node that is cut off answers
+    reads. The session had ended by the first reply from a state at or after its end.
 
-    When a session had ended at the latest is the earliest return of any reply from a state at or
-    after its end. What a session's timeout is, and whether it expired or was closed, is in the log.
+    A jump of a clock excuses an early end, since a leader counts by its own clock.
     """
     log, told = known.log, known.told
     expired = {name: z for name, z in closed.items() if (end := log.at(z)) and end.expired is True}
     if not expired or not log.timeouts:
         return
     first_reply = first_from(told, zxid_of)
+    jumps = [fault for fault in intervals(known.history) if fault.kind == "clock"]
     done = (r for r in told if r.kind == WRITE and zxid_of(r) < expired.get(r.session or "", 0))
     for name, writes in grouped(done, lambda r: r.session or "").items():
         write = max(writes, key=lambda r: r.call)

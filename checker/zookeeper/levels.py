@@ -24,8 +24,8 @@ from weaklink.checker.models.register import CasRegister
 from weaklink.checker.violation import Rule
 from weaklink.checker.zookeeper.chain import REGISTER, Chains
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READ, Request, requests, who, zxid_of
-from weaklink.checker.zookeeper.search import MOST_REMEMBERED, sequential
+from weaklink.checker.zookeeper.request import READ, Request, who, zxid_of
+from weaklink.checker.zookeeper.search import MOST_REMEMBERED, ordered
 from weaklink.checker.zookeeper.state import UPDATES
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_DATA, Replay
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
@@ -66,17 +66,17 @@ OPEN = {
 }
 
 
-def stated(own: Result, history: History, witness: Witness | None, budget: Budget) -> Result:
+def stated(own: Result, known: Witness, budget: Budget) -> Result:
     """The checker's result with the ladder in its data: `models` (a verdict each), `strongest` (one
-    of them, "none" or "unknown"), and `statement`, one sentence. `witness` is None for a history
-    whose answers name no zxid."""
-    rungs = _judge(own, history, witness, budget)
+    of them, "none" or "unknown"), and `statement`, one sentence."""
+    rungs = dict(zip(RUNGS, _judge(own, known, budget), strict=True))
+    verdicts = {name: rung.verdict for name, rung in rungs.items()}
     otherwise = UNKNOWN if rungs[SESSION].verdict == UNKNOWN else NONE
     strongest = next((name for name in RUNGS if rungs[name].verdict == VALID), otherwise)
     ladder = {
         "strongest": strongest,
-        "statement": statement({name: rung.verdict for name, rung in rungs.items()}),
-        "models": {name: rung.verdict for name, rung in rungs.items()},
+        "statement": statement(verdicts),
+        "models": verdicts,
         "why_not": {name: rung.cause for name, rung in rungs.items() if rung.cause},
     }
     return replace(own, data={**own.data, **ladder})
@@ -104,23 +104,13 @@ def statement(verdicts: dict[str, str]) -> str:
     return "; ".join(clauses)
 
 
-def _judge(
-    own: Result, history: History, witness: Witness | None, budget: Budget
-) -> dict[str, Result]:
-    held = Result(VALID)
-    rungs = {ZOOKEEPER: own}
+def _judge(own: Result, known: Witness, budget: Budget) -> tuple[Result, Result, Result, Result]:
+    """The result of each of the RUNGS. A model that holds also answers for those below it."""
     if own.verdict == VALID:
-        rungs |= {LINEARIZABLE: _linearizable(history, witness, budget), SEQUENTIAL: held}
-    else:
-        rungs[LINEARIZABLE] = _above(own)
-        rungs[SESSION] = session_guarantees(history, budget)
-        if rungs[SESSION].verdict == INVALID:  # then no order is worth looking for
-            rungs[SEQUENTIAL] = rungs[SESSION]
-        else:
-            rungs[SEQUENTIAL] = _sequential(own, history, witness, budget)
-    if rungs[SEQUENTIAL].verdict == VALID:
-        rungs[SESSION] = held
-    return {name: rungs[name] for name in RUNGS}
+        return _linearizable(known, budget), own, own, own
+    session = session_guarantees(known, budget)
+    sequential = session if session.verdict == INVALID else _sequential(own, known, budget)
+    return _above(own), own, sequential, sequential if sequential.verdict == VALID else session
 
 
 def _above(own: Result) -> Result:
@@ -132,34 +122,33 @@ def _above(own: Result) -> Result:
     return Result(UNKNOWN, own.cause)
 
 
-def _linearizable(history: History, witness: Witness | None, budget: Budget) -> Result:
+def _linearizable(known: Witness, budget: Budget) -> Result:
     """Linearizability of a history that keeps the guarantee."""
-    asked = witness or requests(history)
-    if asked.foreign:
-        return Result(UNKNOWN, f"the requests of {', '.join(asked.foreign)} are not in the history")
-    if (fs := {r.f for r in asked.requests}) <= REGISTER:
+    history, log = known.history, known.log
+    if known.foreign:
+        return Result(UNKNOWN, f"the requests of {', '.join(known.foreign)} are not in the history")
+    if (fs := {r.f for r in known.requests}) <= REGISTER:
         if "sync" in fs:  # it changes nothing that registers could tell
             history = History([op for op in history.ops if op.f != "sync"])
         return Linearizable(CasRegister()).check(history, budget)
-    if witness is None:
+    if not known.told:
         return Result(UNKNOWN, "the answers name no zxid")
-    log = witness.log
     if not log.is_whole:
         return Result(UNKNOWN, log.why or "the nodes' logs do not go back to the first entry")
-    stale = first_stale(witness)
+    stale = first_stale(known)
     return Result(VALID) if stale is None else Result(INVALID, stale)
 
 
-def _sequential(own: Result, history: History, witness: Witness | None, budget: Budget) -> Result:
+def _sequential(own: Result, known: Witness, budget: Budget) -> Result:
     """Sequential consistency of a history that does not keep the guarantee."""
     broken = set(own.data.get("violations", ())) - OF_WATCHES
-    if witness is not None and own.verdict == INVALID and broken <= OF_REAL_TIME:
-        if TWICE.name not in own.data.get("names", ()):
+    if known.told and own.verdict == INVALID and broken <= OF_REAL_TIME:
+        if TWICE.name not in own.data["names"]:
             return Result(VALID)  # the order of the zxids is one
-    return sequential(history, budget, MOST_REMEMBERED if witness is None else MOST_SEARCHED)
+    return ordered(known, budget, MOST_SEARCHED if known.told else MOST_REMEMBERED, real_time=False)
 
 
-def first_stale(witness: Witness) -> str | None:
+def first_stale(known: Witness) -> str | None:
     """Why the history is not linearizable, by the first request that shows it; None if it is. Asks
     for a log that is whole, and a history that keeps ZooKeeper's guarantee.
 
@@ -170,10 +159,10 @@ def first_stale(witness: Witness) -> str | None:
     always the best one. One sweep over the events, O(n log n), after one replay of the log.
     """
     replay = Replay()
-    for entry in witness.log.entries:
+    for entry in known.log.entries:
         if entry.error is None and entry.type in UPDATES:
             replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
-    placed = [*witness.writes, *(r for r in witness.told if r.kind == READ)]
+    placed = [*known.writes, *(r for r in known.told if r.kind == READ)]
     events = [(time, i, r.at, r) for r in placed for i, time in enumerate((r.call, r.ret))]
     reached = 0  # the highest place of all that has returned
     floors: dict[int, int] = {}
@@ -222,7 +211,7 @@ Look = tuple[bool, Any]  # whether a session wrote a version or saw it, and whic
 Pairs = Callable[[list[Look]], Iterable[tuple[Look, Look]]]
 
 
-def session_guarantees(history: History, budget: Budget) -> Result:
+def session_guarantees(known: Witness, budget: Budget) -> Result:
     """Whether all four hold together; data has each by itself.
 
     The guarantees are those of Terry et al. (PDIS 1994), judged where values are unique.
@@ -240,11 +229,10 @@ def session_guarantees(history: History, budget: Budget) -> Result:
     never broken alone: it takes reads to tell.) Places where a value was written twice are left
     out, and so are refusals and whether a znode is there at all.
     """
-    asked = requests(history)
-    if asked.foreign:
-        return Result(UNKNOWN, f"the history has {', '.join(asked.foreign)}")
+    if known.foreign:
+        return Result(UNKNOWN, f"the history has {', '.join(known.foreign)}")
     try:
-        chains = Chains(asked.requests, real_time=False)
+        chains = Chains(known.requests, real_time=False)
     except Unfit as error:
         return Result(UNKNOWN, str(error))
     twice = {place for (place, _), links in chains.writers.items() if len(links) > 1}

@@ -13,7 +13,8 @@ from typing import Any
 from msgspec import UNSET, Struct, ValidationError, convert
 
 from weaklink.checker.spans import runs
-from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, fits, is_list, plain
+from weaklink.checker.zookeeper import request
+from weaklink.checker.zookeeper.request import KNOWN, PARTS, SHAPES, fits, is_list, plain
 from weaklink.harness import wording
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.error import HistoryError
@@ -22,7 +23,6 @@ from weaklink.harness.op import INVOKE, Op, code_of
 from weaklink.harness.wording import zxid
 
 INDEX = 0xFFFFFFFF  # the part of a zxid that is the entry's place in the log
-UPDATES = PARTS | {"multi"}
 FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")
 NEEDED = ("index", *FIELDS[:6])
 
@@ -62,6 +62,7 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 Held = tuple[NodeId, Entry]  # an entry, and a node that held it
+Clash = tuple[Held, Held]
 
 
 class Log:
@@ -73,9 +74,10 @@ class Log:
     that is so.
     """
 
-    def __init__(self, entries: Sequence[Entry], why: str | None = None) -> None:
-        self.entries, self.why = entries, why
-        self.clashes: dict[int, tuple[Held, Held]] = {}
+    def __init__(
+        self, entries: Sequence[Entry] = (), clashes: Sequence[Clash] = (), why: str | None = None
+    ) -> None:
+        self.entries, self.clashes, self.why = entries, clashes, why
         self.births: dict[str, int] = {}
         self.timeouts: dict[str, int] = {}
         self._by_index = {entry.index: entry for entry in entries}
@@ -160,36 +162,20 @@ def merge(dumps: Mapping[NodeId, Dump]) -> Log:
             if entries := convert(dump.log[1:] if is_snapshot else dump.log, list[Entry]):
                 logs[node] = entries
         except ValidationError:
-            return Log((), f"the log of {node} is not of this service")
-    return _merged(logs) if logs else Log((), "no node said at the end what its log is")
-
-
-def _merged(logs: Mapping[NodeId, Sequence[Entry]]) -> Log:
+            return Log(why=f"the log of {node} is not of this service")
     held: dict[int, Held] = {}
-    clashes: dict[int, tuple[Held, Held]] = {}
+    clashes: dict[int, Clash] = {}
     for node in sorted(logs, key=lambda node: (-logs[node][-1].index, logs[node][0].index)):
         for entry in logs[node]:
-            first = held.setdefault(entry.index, (node, entry))
-            if first[1] != entry and first[1].differs_in(entry):
-                clashes.setdefault(entry.index, (first, (node, entry)))
-    log = Log([held[index][1] for index in sorted(held)])
-    for entry in log.entries:
-        if entry.type in UPDATES and not fits(entry.type, entry.value):
-            return Log((), f"entry {entry.index} of the log is no {entry.type}: {entry.value!r}")
-    log.clashes = clashes
-    return log
-
-
-SHAPES = {
-    "create": '[path, data] or [path, data, flags], flags of "e" (ephemeral) and "s" (sequential)',
-    "setData": "[path, data, version], version -1 for any",
-    "delete": "[path, version], version -1 for any",
-    "exists": "a path, or [path, true] to leave a watch",
-    "getData": "a path, or [path, true] to leave a watch",
-    "getChildren": "a path, or [path, true] to leave a watch",
-    "multi": '[["check", path, version], ["create", path, data], ...]',
-    "cas": "[old, new]",
-}
+            other = held.setdefault(entry.index, (node, entry))
+            if other[1] != entry and other[1].differs_in(entry):
+                clashes.setdefault(entry.index, (other, (node, entry)))
+    entries = [held[index][1] for index in sorted(held)]
+    for entry in entries:
+        if (entry.type in PARTS or entry.type == "multi") and not fits(entry.type, entry.value):
+            return Log(why=f"entry {entry.index} of the log is no {entry.type}: {entry.value!r}")
+    why = None if entries else "no node said at the end what its log is"
+    return Log(entries, [clashes[index] for index in sorted(clashes)], why)
 
 
 def ask_for_fields(history: History, source: Path) -> None:
@@ -218,7 +204,7 @@ def _trouble(op: Op) -> str | None:
         at = op.position
         if not (at is UNSET or at is None or (type(at) is int and at >= 0)):
             return f"position is the zxid as a whole number, not {wording.value(at)}"
-    elif op.f not in KNOWN and op.f not in ADMINISTRATION:
+    elif op.f not in KNOWN and op.f not in request.ADMINISTRATION:
         known = ", ".join(sorted(KNOWN))
         return f"{op.f} is no request of a ZooKeeper-like service, which are {known}"
     elif not fits(op.f, op.value):

@@ -12,19 +12,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.calls import grouped
 from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.log import Entry, Log, merge
 from weaklink.checker.zookeeper.request import (
+    ADMINISTRATION,
     AT_ITS_PLACE,
     WRITE,
-    Asked,
     Request,
     last_line,
     plain,
+    requests,
     who,
     zxid_of,
 )
@@ -50,43 +50,35 @@ EPOCH = Rule("epoch went back", "the log goes back to an earlier epoch", "Z7")
 TWICE = Rule("zxid used twice in the log", "two entries of the log have the same zxid", "Z7")
 
 
-class Witness(Struct, frozen=True):
-    """A history's requests, the log of its nodes, and the places of the writes in that.
+class Witness:
+    """A history's requests, the log of its nodes, and the places of the writes in that log.
 
-    `told` are the requests whose answers name a zxid. `writes` are sorted by their zxids; one that
-    was told none has that of the log. `by_zxid` has one write of each zxid. `unknown` are writes
-    that may be anywhere, or nowhere, where no log reaches: without an answer, or with one that
-    names no zxid.
+    `foreign` names the operations that are no requests, such as those of recipes: these make
+    requests that the history does not show. `told` are the requests whose answers name a zxid.
+    `writes` are sorted by their zxids; one that was told none has that of the log. `by_zxid` has
+    one write of each zxid. `unknown` are the writes whose zxid neither an answer nor the log says.
     """
 
-    requests: Sequence[Request]
-    foreign: tuple[str, ...]
-    log: Log
-    told: Sequence[Request]
-    writes: Sequence[Request]
-    by_zxid: dict[int, Request]
-    unknown: Sequence[Request]
-
-
-def witness(history: History, asked: Asked) -> Witness:
-    """Match the requests of a history with the log of its nodes."""
-    log = merge(history.dumps)
-    writes: list[Request] = []
-    unknown: list[Request] = []
-    for r in (r for r in asked.requests if r.kind == WRITE):
-        if r.is_failed:
-            if _at_its_zxid(r, log) or _is_refused_beyond(r, log):
-                writes.append(r)
-        elif r.position is not None:
-            writes.append(r)
-        elif entry := log.entry_of(r.session, r.seq):
-            writes.append(replace(r, position=entry.position))
-        else:
-            unknown.append(r)
-    writes.sort(key=zxid_of)
-    told = [r for r in asked.requests if r.position is not None]
-    by_zxid = {z: alike[0] for z, alike in grouped(writes, zxid_of).items()}
-    return Witness(asked.requests, asked.foreign, log, told, writes, by_zxid, unknown)
+    def __init__(self, history: History) -> None:
+        self.history, self.requests, self.log = history, requests(history), merge(history.dumps)
+        others = sorted({*history.invoked} - {r.at for r in self.requests})
+        names = dict.fromkeys(history.ops[at].f for at in others)
+        self.foreign = [f for f in names if f not in ADMINISTRATION]
+        self.told = [r for r in self.requests if r.position is not None]
+        self.writes: list[Request] = []
+        self.unknown: list[Request] = []
+        for r in (r for r in self.requests if r.kind == WRITE):
+            if r.is_failed:
+                if _at_its_zxid(r, self.log) or _is_refused_beyond(r, self.log):
+                    self.writes.append(r)
+            elif r.position is not None:
+                self.writes.append(r)
+            elif entry := self.log.entry_of(r.session, r.seq):
+                self.writes.append(replace(r, position=entry.position))
+            else:
+                self.unknown.append(r)
+        self.writes.sort(key=zxid_of)
+        self.by_zxid = {z: alike[0] for z, alike in grouped(self.writes, zxid_of).items()}
 
 
 def log_rules(known: Witness) -> Iterator[Violation]:
@@ -94,7 +86,7 @@ def log_rules(known: Witness) -> Iterator[Violation]:
     no other has otherwise."""
     log = known.log
     if log.clashes:
-        (one, a), (other, b) = log.clashes[min(log.clashes)]
+        (one, a), (other, b) = log.clashes[0]
         first, second = _differing(a, b)
         text = (
             f"at place {a.index} of the log {one} holds {first}, and {other} {second}; "

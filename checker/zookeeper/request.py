@@ -6,7 +6,7 @@ from bisect import bisect
 from collections.abc import Sequence
 from typing import Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import FOREVER
@@ -22,6 +22,14 @@ WRITES = frozenset({"create", "delete", "setData", "multi", "close", "write"})
 PARTS = frozenset({"create", "setData", "delete", "check"})  # what a multi is made of
 KNOWN = READS | WRITES | {"sync", "cas"}
 ADMINISTRATION = frozenset({"add-node", "remove-node", "transfer"})
+SHAPES = {
+    "create": '[path, data] or [path, data, flags], flags of "e" (ephemeral) and "s" (sequential)',
+    "setData": "[path, data, version], version -1 for any",
+    "delete": "[path, version], version -1 for any",
+    **dict.fromkeys(READS - {"read"}, "a path, or [path, true] to leave a watch"),
+    "multi": '[["check", path, version], ["create", path, data], ...]',
+    "cas": "[old, new]",
+}
 
 # Refusals by the tree, at the write's place in the log.
 BY_TREE = frozenset(
@@ -89,52 +97,29 @@ class Request(Call, frozen=True, gc=False):
         return self.f, self.value
 
 
-class Asked(Struct, frozen=True):
-    """A history's requests, by invocation. `foreign` names operations that are none of the
-    service's, or are not asked as they should be: recipes make requests that the history does not
-    show."""
-
-    requests: Sequence[Request]
-    foreign: tuple[str, ...]
-
-
-def requests(history: History) -> Asked:
-    """The history's operations that this service knows."""
-    ops, partner = history.ops, history.partner
-    asked: list[Request] = []
-    foreign: dict[str, None] = {}
-    for at in history.invoked:
-        op = ops[at]
-        if op.f not in KNOWN or not fits(op.f, op.value):
-            if op.f not in ADMINISTRATION:
-                foreign[op.f] = None
-            continue
-        j = partner[at]
-        asked.append(_request(at, op, j, ops[j] if j >= 0 else None))
-    return Asked(asked, tuple(foreign))
+def requests(history: History) -> list[Request]:
+    """The history's operations that this service knows, and that are asked as they should be."""
+    ops = history.ops
+    known = (at for at in history.invoked if ops[at].f in KNOWN and fits(ops[at].f, ops[at].value))
+    return [_request(ops, at, history.partner[at]) for at in known]
 
 
 def fits(f: str, value: Any) -> bool:
-    """Whether this is what the operation takes; a multi's "check" is one here.
+    """Whether this is what the operation takes, as SHAPES says it in words.
 
     >>> fits("create", ["/a", 1]), fits("setData", ["/a", 1]), fits("multi", [["check", "/a", 0]])
     (True, False, True)
     """
-    if f in ("exists", "getData", "getChildren"):
-        return isinstance(value, str) or (is_list(value) and [*map(type, value)] == [str, bool])
-    if f == "cas":
-        return is_list(value, 2)
-    if f == "multi":
-        return is_list(value) and all(
-            is_list(op) and bool(op) and op[0] in PARTS and fits(op[0], op[1:]) for op in value
-        )
-    if f not in PARTS:
-        return True
-    if not (is_list(value) and value and isinstance(value[0], str)):
-        return False
-    if f == "create":
-        return len(value) == 2 or (len(value) == 3 and isinstance(value[2], str | None))
-    return len(value) == (3 if f == "setData" else 2) and type(value[-1]) is int
+    match f, value:
+        case "exists" | "getData" | "getChildren", str() | [str(), bool()]:
+            return True
+        case ("create", [str(), _] | [str(), _, str() | None]) | ("cas", [_, _]):
+            return True
+        case ("setData", [str(), _, version]) | ("delete" | "check", [str(), version]):
+            return type(version) is int
+        case "multi", [*ops]:
+            return all(is_list(p) and p and str(p[0]) in PARTS and fits(p[0], p[1:]) for p in ops)
+    return f not in SHAPES and f != "check"
 
 
 def is_list(value: Any, length: int | None = None) -> bool:
@@ -153,7 +138,8 @@ def plain(value: Any) -> Any:
     return [plain(v) for v in value] if is_list(value) else value
 
 
-def _request(at: int, op: Op, j: int, done: Op | None) -> Request:
+def _request(ops: Sequence[Op], at: int, j: int) -> Request:
+    op, done = ops[at], ops[j] if j >= 0 else None
     code = node = session = seq = position = None
     ret = FOREVER
     kind = READ if op.f in READS else SYNC if op.f == "sync" else WRITE

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -24,11 +23,11 @@ from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.checker.zookeeper.chain import Chains, Link, State, session
-from weaklink.checker.zookeeper.request import READS, Request, is_list, requests, shown, who
+from weaklink.checker.zookeeper.place import Witness
+from weaklink.checker.zookeeper.request import READS, Request, is_list, shown, who
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
-from weaklink.harness.history import History
 
 MOST_REMEMBERED = 2_000_000  # configurations; about 1 GB
 SHOWN = 5  # requests beside the one that cannot be placed
@@ -40,34 +39,24 @@ NO_ORDER = Rule(
 Configuration = tuple[tuple[int, ...], State]  # how far each chain has come, and the state
 
 
-def ordered(history: History, budget: Budget) -> Result:
-    """Whether there is an order that respects sessions, and real time among updates. Where there is
-    none, the anomaly is of the shortest part of the history, from its begin, that has none.
+def ordered(
+    known: Witness, budget: Budget, most: int = MOST_REMEMBERED, *, real_time: bool = True
+) -> Result:
+    """Whether all requests have one legal order. After `most` configurations it is unknown.
 
-    One legal order of all requests that respects each session's own order and, of two requests of
-    which the later one is an update, real time; a sync counts as an update. A read may be as old as
-    its session has seen nothing newer. This does not compose, so the tree, or all registers
-    together, are judged as one object.
+    The order must respect that of each session, which is sequential consistency (Lamport 1979).
+    With `real_time`, an update or a sync must also come after all that had returned before its
+    call, which is ZooKeeper's guarantee. Then the anomaly shows the shortest prefix of the history
+    that has no order. Neither model composes, so all znodes or registers are judged as one object.
     """
-    return _judged(history, budget, MOST_REMEMBERED, real_time=True)
-
-
-def sequential(history: History, budget: Budget, most: int = MOST_REMEMBERED) -> Result:
-    """Whether there is an order that respects sessions alone (Lamport 1979). `most` configurations
-    are looked at before it is unknown."""
-    return _judged(history, budget, most, real_time=False)
-
-
-def _judged(history: History, budget: Budget, most: int, *, real_time: bool) -> Result:
-    asked = requests(history)
-    if foreign := ", ".join(asked.foreign):
+    if foreign := ", ".join(known.foreign):
         return Result(UNKNOWN, f"the history has {foreign}, which are no requests of the service")
-    data = {"operations": len(asked.requests), "algorithm": "search"}
+    data = {"operations": len(known.requests), "algorithm": "search"}
     try:
-        stuck = _search(Chains(asked.requests, real_time=real_time), budget, most)
+        stuck = _search(Chains(known.requests, real_time=real_time), budget, most)
         if not stuck:
             return Result(VALID, None, data)
-        at, *others = _first_stuck(asked.requests, stuck, budget) if real_time else stuck
+        at, *others = _first_stuck(known.requests, stuck, budget) if real_time else stuck
     except Unfit as error:
         return Result(UNKNOWN, str(error))
     except _GaveUp as why:
@@ -75,7 +64,7 @@ def _judged(history: History, budget: Budget, most: int, *, real_time: bool) -> 
     words = f"{_answer(at)}; none keeps each session's own order"
     words += ", and real time among updates" if real_time else ""
     violation = Violation(NO_ORDER, words, at, [r for r in others if r.at != at.at][:SHOWN])
-    result = result_of(history, [shown(violation, asked.requests)], data)
+    result = result_of(known.history, [shown(violation, known.requests)], data)
     return replace(result, cause=result.anomalies[0].sentence)
 
 
@@ -173,18 +162,13 @@ def _until(asked: Sequence[Request], time: int) -> list[Request]:
 
 
 def _answer(r: Request) -> str:
-    """A request and what came of it."""
+    """A request and what came of it, without its Stat."""
     if r.is_failed:
         answer = f"was refused with {r.code}"
     elif r.f not in READS:
         answer = "was done"
+    elif is_list(r.result, 2) and isinstance(r.result[1], dict):
+        answer = f"was told {wording.value(r.result[0])}"
     else:
-        answer = f"was told {wording.value(_brief(r.result))}"
+        answer = f"was told {wording.value('a Stat' if isinstance(r.result, dict) else r.result)}"
     return f"{who(r)} {answer} at {show(r.ret)}"
-
-
-def _brief(result: Any) -> Any:
-    """An answer without its Stat."""
-    if is_list(result, 2) and isinstance(result[1], dict):
-        return result[0]
-    return "a Stat" if isinstance(result, dict) else result

@@ -190,7 +190,7 @@ class Comparison:
         at = "at its zxid" if r.kind == WRITE else "at the zxid of its answer,"
         text = f"{who(r)} {difference.text}, {at} {zxid(position)}{because}"
         notes = self._log.notes(*sorted(noted | {position} if r.kind == WRITE else noted))
-        return Violation(rule, text, r, core, [_force(cause, r) for cause in core], notes=notes)
+        return Violation(rule, text, r, core, [_edge(cause, r) for cause in core], notes=notes)
 
     def _outlived(self, difference: Difference) -> str | None:
         """A znode that the reply takes to be there, though it went with its session."""
@@ -225,7 +225,7 @@ def _after_end(what: str, position: int, ended: int) -> str:
     return f"{what} zxid {zxid(position)}, though its session had ended at zxid {zxid(ended)}"
 
 
-def _force(cause: Request, r: Request) -> Edge:
+def _edge(cause: Request, r: Request) -> Edge:
     """An edge from what had been done to the reply that does not fit it."""
     at, position = zxid(cause.position), zxid(r.position)
     if zxid_of(cause) > zxid_of(r):

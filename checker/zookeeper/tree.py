@@ -265,16 +265,12 @@ class Replay(Tree):
     def stat(self, path: str) -> dict[str, Any]:
         """A znode's Stat, as clients see it."""
         znode = self.znodes[path]
-        return {
+        return super().stat(path) | {
             "czxid": znode.czxid,
             "mzxid": znode.mzxid,
             "pzxid": znode.pzxid,
-            "version": znode.version,
-            "cversion": znode.cversion,
             "aversion": 0,
-            "ephemeralOwner": znode.owner,
             "dataLength": data_length(znode.data),
-            "numChildren": len(self.children(path)),
             "ctime": znode.ctime,
             "mtime": znode.mtime,
         }

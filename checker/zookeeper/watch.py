@@ -25,7 +25,6 @@ from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.place import Witness
 from weaklink.checker.zookeeper.request import READ, SYNC, Request, is_list, what, who, zxid_of
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_CHILDREN, OF_DATA, Replay
-from weaklink.harness.history import History
 from weaklink.harness.op import WATCH
 from weaklink.harness.wording import zxid
 
@@ -68,12 +67,12 @@ class Watches:
     were made. `count` is the number of events, and `expected` that of the watches that had to fire,
     once `rules` has run."""
 
-    def __init__(self, history: History, known: Witness, replay: Replay) -> None:
+    def __init__(self, known: Witness, replay: Replay) -> None:
         self.known, self.replay = known, replay
         self.events: dict[str, list[Event]] = defaultdict(list)
         self.moves: dict[str, list[int]] = defaultdict(list)  # lines
         self.births: dict[str, int] = {}
-        for line, op in enumerate(history.ops):
+        for line, op in enumerate(known.history.ops):
             if op.process != WATCH or op.session is UNSET:
                 continue
             session, is_placed = str(op.session), type(op.position) is int

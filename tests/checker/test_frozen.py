@@ -29,7 +29,8 @@ from tests.checker.transactions import database
 from tests.checker.zookeeper import brute
 from weaklink import MODELS, Linearizable, Transactions
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.zookeeper.search import ordered, sequential
+from weaklink.checker.zookeeper.place import Witness
+from weaklink.checker.zookeeper.search import ordered
 from weaklink.harness.contracts.checker import INVALID, VALID, Result
 from weaklink.harness.history import History
 from weaklink.harness.readers.foreign import load
@@ -84,9 +85,9 @@ def transactions(rng: Random) -> Result:
 
 def zookeeper(rng: Random) -> Result:
     """Up to 8 operations of registers or of a tree."""
-    order = rng.choice((ordered, sequential))
+    real_time = rng.choice((True, False))
     _, history = brute.random_history(rng, tree=rng.random() < 0.5)
-    return order(history, Unlimited())
+    return ordered(Witness(history), Unlimited(), real_time=real_time)
 
 
 DRAWN: dict[str, tuple[int, Callable[[Random], Result]]] = {  # how many of each kind

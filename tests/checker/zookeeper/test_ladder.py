@@ -20,9 +20,9 @@ from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.checker.zookeeper.levels import GUARANTEES, RUNGS, first_stale, session_guarantees
-from weaklink.checker.zookeeper.place import witness
-from weaklink.checker.zookeeper.request import READ, Request, requests, zxid_of
-from weaklink.checker.zookeeper.search import ordered, sequential
+from weaklink.checker.zookeeper.place import Witness
+from weaklink.checker.zookeeper.request import READ, Request, zxid_of
+from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.tree import Replay
 from weaklink.harness.history import History
 from weaklink.harness.op import INFO, INVOKE, OK, Op
@@ -89,10 +89,11 @@ def test_each_model_implies_those_below_it(seeds: Seeds) -> None:
         dids, history = random_history(rng, tree=rng.random() < 0.3)
         history = History([replace(op, time=i) for i, op in enumerate(history.ops)])
         one_by_one = all(d.session is None for d in dids)  # pipelined: real time is not all
-        found = [ordered(history, FREE), sequential(history, FREE)]
+        known = Witness(history)
+        found = [ordered(known, FREE), ordered(known, FREE, real_time=False)]
         if {d.f for d in dids} <= {"read", "write", "cas"} and one_by_one:
             found.insert(0, Linearizable(CasRegister()).check(history, FREE))
-        found.append(session_guarantees(history, FREE))
+        found.append(session_guarantees(known, FREE))
         verdicts = [result.verdict for result in found]
         first = verdicts.index("valid") if "valid" in verdicts else len(verdicts)
         assert "invalid" not in verdicts[first:], (verdicts, history.ops)
@@ -108,7 +109,7 @@ def test_session_guarantees_agree_with_every_order_of_versions(seeds: Seeds) -> 
     for seed in seeds(400):
         looks = _random_looks(Random(f"looks/{seed}"))
         expected = _by_all_orders(looks)
-        result = session_guarantees(_history_of(looks), FREE)
+        result = session_guarantees(Witness(_history_of(looks)), FREE)
         assert {name: result.data[name] for name in GUARANTEES} == {
             name: "valid" if expected[name] else "invalid" for name in GUARANTEES
         }, looks
@@ -197,7 +198,7 @@ class InOrder:
 
 def _as_entries(history: History) -> History:
     """The same history for InOrder: what each read was told is looked up in every state."""
-    known = witness(history, requests(history))
+    known = Witness(history)
     log, asked = known.log, known.requests
     states = [Replay()]
     for entry in log.entries:
@@ -252,7 +253,7 @@ def test_linearizability_by_zxids_agrees_with_the_search(seeds: Seeds) -> None:
         history = Service(
             seed, sessions=rng.randint(1, 4), read_share=rng.choice((0.2, 0.5, 0.8))
         ).run(rng.randint(4, 25))
-        stale = first_stale(witness(history, requests(history)))
+        stale = first_stale(Witness(history))
         search = Linearizable(InOrder(), split=None).check(_as_entries(history), FREE)
         assert search.verdict == ("valid" if stale is None else "invalid")
         verdicts[search.verdict] += 1
@@ -300,17 +301,17 @@ def test_what_breaks_real_time_alone_is_sequential_as_the_search_says(
         history = Service(seed, bug=bug, sessions=2, paths=1, moves=0.01).run(20)
         result = ZooKeeperGuarantee().check(history, FREE)
         if result.verdict == "invalid" and result.data["models"]["sequential"] == "valid":
-            said = sequential(history, FREE, 100_000).verdict
+            said = ordered(Witness(history), FREE, 100_000, real_time=False).verdict
             assert said != "invalid"
             tried += said == "valid"
     assert tried > seeds.cases / 12
 
 
 def test_broken_session_guarantees_need_no_search(monkeypatch: pytest.MonkeyPatch) -> None:
-    def never(*_: Any) -> Any:
+    def never(*_: Any, **__: Any) -> Any:
         raise AssertionError("an order was looked for")
 
-    monkeypatch.setattr("weaklink.checker.zookeeper.levels.sequential", never)
+    monkeypatch.setattr("weaklink.checker.zookeeper.levels.ordered", never)
     history = merged(wrote(0, 0, 5), read(2, 0, 5), read(4, 0, None))
     models = ZooKeeperGuarantee().check(history, FREE).data["models"]
     assert models["sequential"] == models["session guarantees"] == "invalid"

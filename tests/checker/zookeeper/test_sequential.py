@@ -16,7 +16,8 @@ from tests.checker.zookeeper import brute
 from tests.checker.zookeeper.brute import Did, Registers, Tree, has_order, random_history
 from tests.seeds import Seeds
 from weaklink.checker.budget import Unlimited
-from weaklink.checker.zookeeper.search import ordered, sequential
+from weaklink.checker.zookeeper.place import Witness
+from weaklink.checker.zookeeper.search import ordered
 
 
 @pytest.mark.parametrize("tree", [False, True])
@@ -28,11 +29,11 @@ def test_both_judges_say_what_trying_every_order_says(tree: bool, seeds: Seeds) 
         dids, history = random_history(Random(f"{tree}/{seed}"), tree)
         assert len(dids) <= 8
         kinds.update(kinds_of(dids))
-        for real_time, judge in ((True, ordered), (False, sequential)):
+        for real_time in (True, False):
             expected = "valid" if has_order(dids, model, real_time) else "invalid"
-            result = judge(history, Unlimited())
+            result = ordered(Witness(history), Unlimited(), real_time=real_time)
             assert result.verdict == expected, (real_time, result.cause, history.ops)
-            verdicts[f"{judge.__name__} {expected}"] += 1
+            verdicts[f"{real_time=} {expected}"] += 1
     assert len(verdicts) == 4 and min(verdicts.values()) > seeds.cases / 5, verdicts
     wanted = {*ANY_HISTORY, *(OF_TREES if tree else OF_REGISTERS)}
     assert not [kind for kind in wanted if kinds[kind] < seeds.cases / 25], kinds
@@ -100,8 +101,8 @@ def read(start: float, end: float, process: int, value: Any, key: str = "x") -> 
 
 def verdicts(*parts: list[Any]) -> tuple[str, str]:
     """Of ordered sequential consistency, and of sequential consistency."""
-    history = merged(*parts)
-    found = ordered(history, Unlimited()), sequential(history, Unlimited())
+    known = Witness(merged(*parts))
+    found = ordered(known, Unlimited()), ordered(known, Unlimited(), real_time=False)
     return found[0].verdict, found[1].verdict
 
 
@@ -188,7 +189,7 @@ def test_shortest_prefix_without_an_order_is_shown() -> None:
     history = merged(
         wrote(0, 1, 0, 5), read(2, 3, 1, 5), read(4, 5, 1, None), wrote(6, 7, 0, 7), later
     )
-    result = ordered(history, Unlimited())
+    result = ordered(Witness(history), Unlimited())
     (anomaly,) = result.anomalies
     assert history.ops[anomaly.at].time == 4 * MS
     assert anomaly.sentence == result.cause
@@ -201,12 +202,14 @@ def test_time_limit_makes_it_unknown() -> None:
             return "time limit of 1 s"
 
     writes = [wrote(0, 9, p, p, f"x{p}") for p in range(11)]
-    result = ordered(merged(*writes, wrote(0, 1, 50, 99), read(2, 3, 50, None)), Spent())
+    result = ordered(Witness(merged(*writes, wrote(0, 1, 50, 99), read(2, 3, 50, None))), Spent())
     assert result.verdict == "unknown" and "time limit of 1 s" in (result.cause or "")
 
 
 def test_what_is_no_argument_or_answer_makes_it_unknown() -> None:
     for f, value in (("multi", 3), ("create", []), ("getData", 5), ("cas", None)):
-        result = ordered(merged(ok(0, 1, 0, f, value)), Unlimited())
+        result = ordered(Witness(merged(ok(0, 1, 0, f, value))), Unlimited())
         assert result.verdict == "unknown" and f"the history has {f}, " in (result.cause or "")
-    assert "dequeue" in (ordered(merged(ok(0, 1, 0, "dequeue", 3)), Unlimited()).cause or "")
+    assert "dequeue" in (
+        ordered(Witness(merged(ok(0, 1, 0, "dequeue", 3))), Unlimited()).cause or ""
+    )
