@@ -128,14 +128,19 @@ def first_from(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[int], C
     return first
 
 
-def position_of(call: Call) -> int:
-    """The zxid of a call's completion; 0 where it says none."""
-    return call.position or 0
+def zxid_of(call: Call | None) -> int:
+    """The zxid of a call's completion; 0 where there is none."""
+    return (call and call.position) or 0
+
+
+def is_list(value: Any, length: int | None = None) -> bool:
+    """Whether this is a list or a tuple, of that length if one is given."""
+    return isinstance(value, (list, tuple)) and (length is None or len(value) == length)
 
 
 def parts_of(call: Call) -> Sequence[Any]:
     """The list that a call returned with its ok; empty where there is none."""
-    return call.result if call.is_ok and isinstance(call.result, (list, tuple)) else ()
+    return call.result if call.is_ok and is_list(call.result) else ()
 
 
 def number(value: Any) -> int | None:

@@ -193,9 +193,9 @@ class Timeline:
         lost."""
         if revision > self.newest[0]:
             self.newest = revision, number
-        self.moment[number] = 2 * revision + 1 if revision < self.most else 2 * self.most + 1
+        self.moment[number] = self._found(revision)
         if type(request) is Txn and out:
-            if not _has_written(request, out.txn):
+            if not (out.txn and _has_written(request, out.txn)):
                 self.readers[revision].append(number)
                 return
             self.moment[number] -= revision < self.most
@@ -251,9 +251,7 @@ class Timeline:
         )
 
 
-def _has_written(txn: Txn, done: Done | None) -> bool:
+def _has_written(txn: Txn, done: Done) -> bool:
     """Whether a transaction changed something, by its own answer."""
-    for step in txn.branch(done.failure) if done else ():
-        if step.type == PUT:
-            return True
-    return any(result.deleted for result in (done and done.results) or ())
+    has_put = any(step.type == PUT for step in txn.branch(done.failure))
+    return has_put or any(result.deleted for result in done.results or ())

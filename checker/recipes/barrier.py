@@ -28,11 +28,12 @@ from msgspec import Struct
 from weaklink.checker.calls import (
     calls_of,
     grouped,
+    is_list,
     name_of,
     number,
     number_in,
-    position_of,
     when_called,
+    zxid_of,
 )
 from weaklink.checker.recipes.lock import excuses
 from weaklink.checker.spans import Span, length, without
@@ -74,7 +75,7 @@ class Member(Struct):
     @property
     def over(self) -> int:
         """The last zxid at which it certainly was still in the round, or worked for it; else 0."""
-        worked = position_of(self.compute) if self.compute and self.compute.is_ok else 0
+        worked = zxid_of(self.compute) if self.compute and self.compute.is_ok else 0
         return max(worked, self.went or 0)
 
 
@@ -112,9 +113,7 @@ def _rounds(history: History) -> list[Round]:
 def _place(call: Call) -> tuple[int, int]:
     """The round and the participant that an operation is for; zeros where it does not say."""
     value = call.invoke.value
-    if not isinstance(value, (list, tuple)) or len(value) != 2:
-        return 0, 0
-    return number(value[0]) or 0, number(value[1]) or 0
+    return (number(value[0]) or 0, number(value[1]) or 0) if is_list(value, 2) else (0, 0)
 
 
 def _slot(call: Call) -> int:
@@ -185,12 +184,12 @@ def _left_early(one: Round) -> Iterator[Violation]:
     """B2: who left a round before all had finished."""
     for member in one.members:
         leave, others = member.leave, (other for other in one.members if other is not member)
-        if leave and leave.is_ok and (other := _still_in(others, position_of(leave))):
+        if leave and leave.is_ok and (other := _still_in(others, zxid_of(leave))):
             text = (
                 f"{who(member.enter)} left round {one.number} {at_zxid(leave)}, though "
                 f"{who(other.enter)}, which had entered at zxid {zxid(_came(other.enter))},"
             )
-            yield _too_soon(LEFT, text, leave, position_of(leave), other)
+            yield _too_soon(LEFT, text, leave, zxid_of(leave), other)
 
 
 def _mixed(rounds: Sequence[Round]) -> Iterator[Violation]:

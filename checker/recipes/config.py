@@ -28,10 +28,11 @@ from weaklink.checker.calls import (
     by_key,
     calls_of,
     grouped,
+    is_list,
     number,
     parts_of,
-    position_of,
     setbacks,
+    zxid_of,
 )
 from weaklink.checker.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.harness import wording
@@ -76,7 +77,7 @@ def _missing(calls: Sequence[Call]) -> str | None:
     reads = calls_of(oks, "read")
     if not reads:
         return "no configuration was read"
-    if not all(isinstance(call.result, (list, tuple)) for call in reads):
+    if not all(is_list(call.result) for call in reads):
         return "a read does not say what it found"
     if any(call.position is None for call in oks):
         return "an operation says no zxid"
@@ -185,9 +186,9 @@ def _older(read: Call, before: Call, asked: dict[int, Call], why: str) -> Violat
 def _zxids(whole: Sequence[Call], asked: dict[int, Call]) -> Iterator[Violation]:
     """C4 and C5."""
     ready = [call for call in asked.values() if call.is_ok and call.position]
-    ready.sort(key=position_of)
-    for read in filter(position_of, whole):
-        after = bisect_right(ready, position_of(read), key=position_of)
+    ready.sort(key=zxid_of)
+    for read in filter(zxid_of, whole):
+        after = bisect_right(ready, zxid_of(read), key=zxid_of)
         if after and _config(new := ready[after - 1]) > _config(read):
             at, since = zxid(read.position), zxid(new.position)
             why = f"at its zxid {at} {_config(new)} had been ready since zxid {since}"

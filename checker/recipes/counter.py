@@ -29,7 +29,7 @@ from weaklink.checker.calls import (
     greatest_before,
     grouped,
     number,
-    position_of,
+    zxid_of,
 )
 from weaklink.checker.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.harness.contracts.checker import Budget, Edge, Result
@@ -97,7 +97,7 @@ def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
     """N1. The increments are in the order of their values."""
     for pair in pairwise(increments):
         if _is_duplicate(*pair):
-            (a, b), value = sorted(pair, key=position_of), _value(pair[0])
+            (a, b), value = sorted(pair, key=zxid_of), _value(pair[0])
             text = (
                 f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, {at_zxid(a)} "
                 f"and {at_zxid(b)}: the second was made of what had been there before the first, "

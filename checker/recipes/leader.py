@@ -20,7 +20,7 @@ from itertools import pairwise
 
 from msgspec import UNSET
 
-from weaklink.checker.calls import position_of, setbacks
+from weaklink.checker.calls import setbacks, zxid_of
 from weaklink.checker.recipes import lock
 from weaklink.checker.recipes.lock import LEADER, Turns
 from weaklink.checker.violation import Rule, Violation, at_zxid, edge, then, who
@@ -68,7 +68,7 @@ class Leader:
 def _fell(turns: Turns) -> Iterator[Violation]:
     """L1. Of two in one state the newer counts as the earlier, as only the older can be right."""
     known = [section for section in turns if section.acquire.position is not None]
-    known.sort(key=lambda section: (position_of(section.acquire), -section.token))
+    known.sort(key=lambda section: (zxid_of(section.acquire), -section.token))
     for new, old in setbacks(known, lambda section: section.token):
         a, b, high, low = new.acquire, old.acquire, zxid(new.token), zxid(old.token)
         text = (

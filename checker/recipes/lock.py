@@ -1,11 +1,11 @@
 """Checkers of locks: nobody writes under a lock that another client holds by now.
 
-A lock's token is the czxid of its znode, which only grows. Who was paused past its session still
-believes that it holds the lock; nothing can keep it from asking, so the judge looks at what was
-*accepted*. A history is valid if and only if, for each lock,
+A lock's token is the czxid of its znode, which only grows. A client that was paused past the end
+of its session still believes that it holds the lock. Nothing can keep it from asking, so the judge
+looks at what was *accepted*. A history is valid if and only if, for each lock,
 
 - T1 no token was given twice;
-- T2 who asked after another had been given a token got a higher one;
+- T2 a client that asked after another had been given a token got a higher one;
 - T3 no two held it at one zxid: nobody was the holder in a state before the one in which an earlier
   holder itself gave it up;
 - T4 at a guarded register: no accepted write came, in zxid order, after one with a higher token;
@@ -36,9 +36,9 @@ from weaklink.checker.calls import (
     number,
     number_in,
     parts_of,
-    position_of,
     setbacks,
     when_called,
+    zxid_of,
 )
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.spans import Span, length, union, without
@@ -257,8 +257,8 @@ def two(turns: Turns) -> Iterator[Violation]:
     """T3: who held it in a state before the one in which an earlier one itself gave it up."""
     known = [section for section in turns if section.acquire.position is not None]
     last, freed = None, -1  # of those that gave it up themselves, who did so last, and where
-    for section in sorted(known, key=lambda section: position_of(section.acquire)):
-        if last is not None and position_of(section.acquire) < freed:
+    for section in sorted(known, key=lambda section: zxid_of(section.acquire)):
+        if last is not None and zxid_of(section.acquire) < freed:
             yield _both(last, section.acquire)
         if section.freed_at is not None and section.freed_at > freed:
             last, freed = section, section.freed_at
@@ -282,7 +282,7 @@ def stale(turns: Turns, *, guarded: bool = True) -> Iterator[Violation]:
     events = [(section, call) for section in turns for call in section.writes if call.is_ok]
     if not guarded:  # at one zxid writes come first: they are part of the state that a holder saw
         events += [(s, s.acquire) for s in turns if s.acquire.position is not None]
-    events.sort(key=lambda event: position_of(event[1]))
+    events.sort(key=lambda event: zxid_of(event[1]))
     for (new, before), (old, late) in setbacks(events, lambda event: event[0].token):
         if late is not old.acquire:
             yield _overtaken(old, late, new, before)
@@ -408,9 +408,8 @@ class Progress:
 def excuses(
     history: History, key: Any, session: Nanos, after: Nanos, *, orphans: bool = False
 ) -> list[Span]:
-    """When a recipe need not go on (see Progress): for one key, since a client that ended was
-    concerned with one only. A new leader gives each session its whole time again, so a fault before
-    a session has run out makes it longer."""
+    """When the recipe at a key need not make progress (see Progress). A new leader gives each
+    session its whole timeout again, so a fault prolongs a session that has not yet expired."""
     faults = intervals(history)
     spans = [(fault.start, fault.end + after) for fault in faults]
     name = name_of(key)

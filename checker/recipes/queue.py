@@ -30,9 +30,10 @@ from weaklink.checker.calls import (
     calls_of,
     first_from,
     greatest_before,
+    is_list,
     number,
-    position_of,
     setbacks,
+    zxid_of,
 )
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Rule, Violation, at_zxid, counted, edge, then, who
@@ -95,8 +96,7 @@ def _is_empty(call: Call) -> bool:
 
 def _pair(call: Call) -> Sequence[Any]:
     """The number and the value of the item that a call says it is about."""
-    is_pair = isinstance(call.result, (list, tuple)) and len(call.result) == 2
-    return call.result if is_pair else (None, None)
+    return call.result if is_list(call.result, 2) else (None, None)
 
 
 def _item(call: Call) -> int | None:
@@ -116,7 +116,7 @@ def _value(call: Call) -> Any:
 def _answered(group: Sequence[Call], f: str) -> list[Call]:
     """The calls of `f` that came out ok and say their item, by zxid."""
     calls = [call for call in answered(group, f) if _item(call) is not None]
-    return sorted(calls, key=lambda call: (position_of(call), call.invoke.index))
+    return sorted(calls, key=lambda call: (zxid_of(call), call.invoke.index))
 
 
 def _did(call: Call) -> str:
@@ -156,7 +156,7 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
             why = f"which {who(put)} put only later"
         elif put.is_ok and _item(put) != _item(take):
             why = f"though {who(put)} had put it as item {_item(put)}"
-        elif put.is_ok and 0 < position_of(take) <= position_of(put):
+        elif put.is_ok and 0 < zxid_of(take) <= zxid_of(put):
             why = f"{at_zxid(take)}, though {who(put)} put it only {at_zxid(put)}"
         elif put.is_unsure and (top := highest_before(put)) and _number(top) > _number(take):
             why = f"though item {_number(top)} had been put before {who(put)} put it"
@@ -170,7 +170,7 @@ def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation
 
 def _order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Q3 for puts, or takes, by zxid: numbers must grow."""
-    for top, call in setbacks(filter(position_of, calls), _number):
+    for top, call in setbacks(filter(zxid_of, calls), _number):
         text = f"{_did(call)}, though {_had(top)} the higher {_item(top)} {at_zxid(top)}"
         edges = (then(top, call), edge(call, top, "order", f"{_item(call)} is below {_item(top)}"))
         yield Violation(ORDER, text, call, (top,), edges)
@@ -179,7 +179,7 @@ def _order(calls: Sequence[Call]) -> Iterator[Violation]:
 def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Q3 for real time: one that was called after another had returned has a higher zxid."""
     first: Call | None = None  # of those with higher zxids, the first that returned
-    for call in sorted(filter(position_of, calls), key=position_of, reverse=True):
+    for call in sorted(filter(zxid_of, calls), key=zxid_of, reverse=True):
         if first is not None and first.end < call.invoke.time:
             text = f"{_did(call)}, though {_had(first)} item {_item(first)} {at_zxid(first)}"
             edges = (edge(first, call, "rt"), then(call, first))
@@ -204,9 +204,9 @@ def _lost(puts: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
         past = by_end(filter(None, (empty, first_take(item + 1))))
         if past and since > past[0].end:
             yield _passed(put, past[0])
-        elif item in taken and position_of(put):
-            there = range(position_of(put), position_of(taken[item]))
-            if empty := next((call for call in empties if position_of(call) in there), None):
+        elif item in taken and zxid_of(put):
+            there = range(zxid_of(put), zxid_of(taken[item]))
+            if empty := next((call for call in empties if zxid_of(call) in there), None):
                 yield _missed(put, empty, taken[item])
 
 

@@ -12,10 +12,10 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit, greatest_before, grouped, name_of
+from weaklink.checker.calls import Unfit, greatest_before, grouped, is_list, name_of
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.zookeeper import reply
-from weaklink.checker.zookeeper.request import BY_TREE, READ, READS, Request, is_list, what
+from weaklink.checker.zookeeper.request import BY_TREE, READ, READS, Request, what
 from weaklink.checker.zookeeper.tree import EMPTY, Tree, flags_of, makes_ephemeral, parts_of
 from weaklink.harness import wording
 

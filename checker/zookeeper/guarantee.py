@@ -22,21 +22,19 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
-from weaklink.checker.calls import first_from, greatest_before, greatest_so_far, grouped, tally
+from weaklink.checker.calls import (
+    first_from,
+    greatest_before,
+    greatest_so_far,
+    grouped,
+    tally,
+    zxid_of,
+)
 from weaklink.checker.violation import DRAWN, Rule, Violation, edge, result_of, with_others
 from weaklink.checker.zookeeper.levels import TWICE, stated
 from weaklink.checker.zookeeper.log import Log
 from weaklink.checker.zookeeper.place import Witness, log_rules, misplaced
-from weaklink.checker.zookeeper.request import (
-    READ,
-    SYNC,
-    WRITE,
-    Request,
-    last_line,
-    shown,
-    who,
-    zxid_of,
-)
+from weaklink.checker.zookeeper.request import READ, SYNC, WRITE, Request, last_line, shown, who
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.state import WRONG_NUMBER, Comparison
 from weaklink.checker.zookeeper.tree import Replay

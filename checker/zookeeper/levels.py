@@ -18,13 +18,13 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit
+from weaklink.checker.calls import Unfit, zxid_of
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.violation import Rule
 from weaklink.checker.zookeeper.chain import REGISTER, Chains
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READ, Request, who, zxid_of
+from weaklink.checker.zookeeper.request import READ, Request, who
 from weaklink.checker.zookeeper.search import MOST_REMEMBERED, ordered
 from weaklink.checker.zookeeper.state import UPDATES
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_DATA, Replay

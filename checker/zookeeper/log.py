@@ -12,9 +12,9 @@ from typing import Any
 
 from msgspec import UNSET, Struct, ValidationError, convert
 
+from weaklink.checker.calls import is_list
 from weaklink.checker.spans import runs
-from weaklink.checker.zookeeper import request
-from weaklink.checker.zookeeper.request import KNOWN, PARTS, SHAPES, fits, is_list, plain
+from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, SHAPES, fits, is_same
 from weaklink.harness import wording
 from weaklink.harness.contracts.protocol import Dump, NodeId
 from weaklink.harness.error import HistoryError
@@ -44,7 +44,7 @@ class Entry(Struct, frozen=True, gc=False):
 
     def differs_in(self, other: Entry) -> list[str]:
         """The fields in which another entry says something else."""
-        return [f for f in FIELDS if plain(getattr(self, f)) != plain(getattr(other, f))]
+        return [f for f in FIELDS if not is_same(getattr(self, f), getattr(other, f))]
 
     @property
     def words(self) -> str:
@@ -204,7 +204,7 @@ def _trouble(op: Op) -> str | None:
         at = op.position
         if not (at is UNSET or at is None or (type(at) is int and at >= 0)):
             return f"position is the zxid as a whole number, not {wording.value(at)}"
-    elif op.f not in KNOWN and op.f not in request.ADMINISTRATION:
+    elif op.f not in KNOWN and op.f not in ADMINISTRATION:
         known = ", ".join(sorted(KNOWN))
         return f"{op.f} is no request of a ZooKeeper-like service, which are {known}"
     elif not fits(op.f, op.value):

@@ -14,7 +14,7 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from weaklink.checker.calls import grouped
+from weaklink.checker.calls import grouped, zxid_of
 from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.log import Entry, Log, merge
 from weaklink.checker.zookeeper.request import (
@@ -22,11 +22,10 @@ from weaklink.checker.zookeeper.request import (
     AT_ITS_PLACE,
     WRITE,
     Request,
+    is_same,
     last_line,
-    plain,
     requests,
     who,
-    zxid_of,
 )
 from weaklink.checker.zookeeper.tree import flags_of, parts_of
 from weaklink.harness import wording
@@ -182,14 +181,14 @@ def _same_value(r: Request, entry: Entry) -> bool:
     if entry.type not in TYPES.get(r.f, (r.f,)):
         return False
     if r.f in ("write", "cas"):
-        return bool(plain(entry.value[:2]) == plain(r.update[1]))
-    return bool(r.value == entry.value) or _in_full(r.f, r.value) == _in_full(r.f, entry.value)
+        return is_same(entry.value[:2], r.update[1])
+    return r.value == entry.value or is_same(_in_full(r.f, r.value), _in_full(r.f, entry.value))
 
 
 def _in_full(type_: str, value: object) -> object:
-    """The operations of an update as plain data, each create with its flags."""
+    """The operations of an update, each create with its flags."""
     parts = parts_of(type_, value)
-    return plain([(f, *p[:2], flags_of(p)) if f == "create" else (f, *p) for f, p in parts])
+    return [(f, *p[:2], flags_of(p)) if f == "create" else (f, *p) for f, p in parts]
 
 
 def _differing(a: Entry, b: Entry) -> tuple[str, str]:

@@ -10,7 +10,8 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.zookeeper.request import BY_TREE, Request, is_list, plain
+from weaklink.checker.calls import is_list
+from weaklink.checker.zookeeper.request import BY_TREE, Request, is_same
 from weaklink.checker.zookeeper.tree import Applied, Tree, child, flags_of, parts_of, paths_of
 from weaklink.harness import wording
 from weaklink.harness.wording import zxid
@@ -118,7 +119,7 @@ def _of_result(f: str, value: Any, answer: Any, right: Any) -> Iterator[Differen
 
 
 def _of_data(path: str, seen: Any, data: Any, stat: Any = None) -> Iterator[Difference]:
-    if seen != data and plain(seen) != plain(data):
+    if not is_same(seen, data):
         text = f"saw {wording.value(seen)}, when it was {wording.value(data)}"
         yield Difference(text, [path], _zxids(stat), DATA)
 

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from weaklink.checker.calls import is_list, name_of
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.violation import Violation
 from weaklink.harness import wording
@@ -122,20 +123,9 @@ def fits(f: str, value: Any) -> bool:
     return f not in SHAPES and f != "check"
 
 
-def is_list(value: Any, length: int | None = None) -> bool:
-    """Whether this is a list or a tuple, of that length if one is given."""
-    return isinstance(value, (list, tuple)) and (length is None or len(value) == length)
-
-
-def plain(value: Any) -> Any:
-    """The value with lists for tuples, as JSON has it.
-
-    >>> plain(("a", ({"b": (1,)},)))
-    ['a', [{'b': [1]}]]
-    """
-    if isinstance(value, dict):
-        return {k: plain(v) for k, v in value.items()}
-    return [plain(v) for v in value] if is_list(value) else value
+def is_same(one: Any, other: Any) -> bool:
+    """Whether two values are equal, where a tuple is as good as a list."""
+    return bool(one == other) or name_of(one) == name_of(other)
 
 
 def _request(ops: Sequence[Op], at: int, j: int) -> Request:
@@ -159,11 +149,6 @@ def _request(ops: Sequence[Op], at: int, j: int) -> Request:
     return Request(
         op, done, at, j, op.f, kind, op.value, op.time, ret, code, node, session, seq, position
     )
-
-
-def zxid_of(r: Request | None) -> int:
-    """The zxid that a request was told; 0 where there is none."""
-    return (r and r.position) or 0
 
 
 def last_line(*requests: Request) -> int:

@@ -18,13 +18,13 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit
+from weaklink.checker.calls import Unfit, is_list
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.checker.zookeeper.chain import Chains, Link, State, session
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READS, Request, is_list, shown, who
+from weaklink.checker.zookeeper.request import READS, Request, shown, who
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result

@@ -16,22 +16,13 @@ from collections.abc import Iterable, Iterator
 from operator import itemgetter
 from typing import Any
 
-from weaklink.checker.calls import greatest_before
+from weaklink.checker.calls import greatest_before, zxid_of
 from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper import reply
 from weaklink.checker.zookeeper.log import INDEX, Entry
 from weaklink.checker.zookeeper.place import Witness, is_of
 from weaklink.checker.zookeeper.reply import Difference, answered_parts, created_path
-from weaklink.checker.zookeeper.request import (
-    BY_TREE,
-    READ,
-    SYNC,
-    WRITE,
-    Request,
-    last_line,
-    who,
-    zxid_of,
-)
+from weaklink.checker.zookeeper.request import BY_TREE, READ, SYNC, WRITE, Request, last_line, who
 from weaklink.checker.zookeeper.tree import (
     Replay,
     Znode,

@@ -20,10 +20,10 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.calls import greatest_so_far, grouped
+from weaklink.checker.calls import greatest_so_far, grouped, is_list, zxid_of
 from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READ, SYNC, Request, is_list, what, who, zxid_of
+from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_CHILDREN, OF_DATA, Replay
 from weaklink.harness.op import WATCH
 from weaklink.harness.wording import zxid

@@ -16,12 +16,13 @@ from tests.checker.service import Service
 from tests.checker.zookeeper.brute import random_history
 from tests.seeds import Seeds
 from weaklink.checker.budget import Unlimited
+from weaklink.checker.calls import zxid_of
 from weaklink.checker.linearizable import Linearizable
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.zookeeper.guarantee import ZooKeeperGuarantee
 from weaklink.checker.zookeeper.levels import GUARANTEES, RUNGS, first_stale, session_guarantees
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READ, Request, zxid_of
+from weaklink.checker.zookeeper.request import READ, Request
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.tree import Replay
 from weaklink.harness.history import History
