@@ -54,11 +54,10 @@ def decide(
     tasks = columns(tasks)
     if model.defines(Model.of):
         model = as_model(model.of(tasks.fs()))
-    fit = registry.find(model, tasks)
-    if fit is not None:
-        end = yield from fit.judge.first_violation(model, tasks)
+    if name := registry.find(model, tasks):
+        end = yield from registry.EXACT[name].first_violation(model, tasks)
         if end != UNDECIDED:
-            return verdict_of(tasks, end, fit.name)
+            return verdict_of(tasks, end, name)
     search = _of_puts if type(model) in PUTS else _of_states
     return (yield from search(model, tasks, meter, progress))
 

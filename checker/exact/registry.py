@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 from weaklink.checker.encode.tasks import Task
 from weaklink.checker.exact import (
@@ -20,10 +20,6 @@ from weaklink.checker.exact.containers import Monitor
 from weaklink.checker.exact.prefixes import First
 from weaklink.checker.model import Model
 from weaklink.checker.models.queue import FifoQueue, PriorityQueue, Stack
-
-QUEUE = Monitor(FifoQueue, queue.clash)
-STACK = Monitor(Stack, stack.clash)
-PRIORITY_QUEUE = Monitor(PriorityQueue, priority_queue.clash)
 
 
 class Judge(Protocol):
@@ -43,25 +39,18 @@ class Judge(Protocol):
         ...
 
 
-class Exact(NamedTuple):
-    """An exact algorithm: its name, and the module that judges."""
-
-    name: str
-    judge: Judge
-
-
-EXACT = (
-    Exact("unique values", unique_values),
-    Exact("growing", append_only),
-    Exact("queue monitor", QUEUE),
-    Exact("stack monitor", STACK),
-    Exact("set monitor", sets),
-    Exact("priority queue monitor", PRIORITY_QUEUE),
-    Exact("unique ids", unique_ids),
-    Exact("versions", versioned),
-)
+EXACT: dict[str, Judge] = {  # by the names that results have
+    "unique values": unique_values,
+    "growing": append_only,
+    "queue monitor": Monitor(FifoQueue, queue.clash),
+    "stack monitor": Monitor(Stack, stack.clash),
+    "set monitor": sets,
+    "priority queue monitor": Monitor(PriorityQueue, priority_queue.clash),
+    "unique ids": unique_ids,
+    "versions": versioned,
+}
 
 
-def find(model: Model, tasks: Sequence[Task]) -> Exact | None:
-    """The exact algorithm that decides these tasks, or None where they need a search."""
-    return next((exact for exact in EXACT if exact.judge.is_fit(model, tasks)), None)
+def find(model: Model, tasks: Sequence[Task]) -> str | None:
+    """The name of the exact algorithm for these tasks, or None where they need a search."""
+    return next((name for name, judge in EXACT.items() if judge.is_fit(model, tasks)), None)

@@ -83,10 +83,10 @@ def _tell_exact(
 ) -> tuple[Explanation | None, Core | None]:
     """The story of the contradiction that an exact algorithm names, if one does; and the core whose
     orders may be shown. It is verified if its operations alone have the same kind of violation."""
-    fit = registry.find(model, tasks)
-    if not (fit and (found := fit.judge.violation(model, tasks, end))):
+    name = registry.find(model, tasks)
+    if not (name and (found := registry.EXACT[name].violation(model, tasks, end))):
         return None, None
-    story, core = TELL[fit.name](history, found, tasks.ending(end)), None
+    story, core = TELL[name](history, found, tasks.ending(end)), None
     own = {task.at: task.value for task in story.core}
     if isinstance(found, Conflict):
         alone = standalone(found, end)
@@ -95,7 +95,7 @@ def _tell_exact(
             core = Core(alone, [model.initial()])
     else:
         alone = [task for task in tasks if task.at in own]
-    again = fit.judge.violation(model, alone, end)
+    again = registry.EXACT[name].violation(model, alone, end)
     is_same = bool(again) and again.kind == story.kind
     verified = is_same and verify_core.has_no_order(model, until(alone, end)) is not False
     return replace(story, verified=verified or story.verified), core

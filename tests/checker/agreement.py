@@ -173,13 +173,13 @@ def _exactly(model: Any, tasks: Sequence[Task]) -> dict[str, Said]:
         if end != UNDECIDED:
             verdicts[name] = Said(end is None, -1 if end is None else end)
 
-    for exact in EXACT:
-        if exact.judge.is_fit(model, tasks):
-            ask(exact.name, exact.judge.first_violation(model, tasks))
-    for name, mode in (("unique values", "never"), ("unique values, kernel", "always")):
-        with mock.patch("weaklink.checker.compiled.MODE", mode):
-            if unique_values.is_fit(model, tasks):
-                ask(name, unique_values.first_violation(model, tasks))
+    for name, judge in EXACT.items():
+        if judge.is_fit(model, tasks):
+            with mock.patch("weaklink.checker.compiled.MODE", "never"):
+                ask(name, judge.first_violation(model, tasks))
+    if unique_values.is_fit(model, tasks):
+        with mock.patch("weaklink.checker.compiled.MODE", "always"):
+            ask("unique values, kernel", unique_values.first_violation(model, tasks))
     return verdicts
 
 

@@ -15,16 +15,15 @@ from weaklink import UNKNOWN, check
 from weaklink.checker.encode.tasks import Task, until
 from weaklink.checker.exact import registry
 from weaklink.checker.exact.containers import Disorder, Monitor
-from weaklink.checker.exact.registry import PRIORITY_QUEUE, QUEUE, STACK
 from weaklink.checker.search.by_answers import PUTS, Answers, by_answers
 from weaklink.checker.search.common import Progress, Scan, finished
 from weaklink.checker.search.depth_first import depth_first
 from weaklink.harness.contracts.checker import INVALID, VALID
 
 MONITORS: dict[str, Monitor] = {
-    "fifo-queue": QUEUE,
-    "stack": STACK,
-    "priority-queue": PRIORITY_QUEUE,
+    "fifo-queue": registry.EXACT["queue monitor"],
+    "stack": registry.EXACT["stack monitor"],
+    "priority-queue": registry.EXACT["priority queue monitor"],
 }
 
 
