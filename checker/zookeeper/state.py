@@ -93,8 +93,8 @@ class Comparison:
         if step.type == "multi":
             self._multis[step.position] = step
         if step.error is not None:
-            if str(code_of(step.error)) not in BY_TREE:
-                return  # refused before it came to the tree: by its session, by its place in it
+            if str(code_of(step.error)) not in BY_TREE or step.type == "put":
+                return  # refused before it came to the tree, or for a version that nobody was told
         elif step.type == "closeSession":
             self.closed.setdefault(str(step.value), step.position)
         elif step.session in self.closed:

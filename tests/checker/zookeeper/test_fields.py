@@ -143,3 +143,18 @@ def test_logs_of_a_folder_need_no_more_than_their_lines(tmp_path: Path) -> None:
     assert [line["index"] for line in told] == list(range(1, len(told) + 1))
     data = judge(found).data
     assert data["not_judged"].keys().isdisjoint({"Z7", "Z8", "Z9"})
+
+
+@pytest.mark.parametrize("code", ["bad-version", "node-exists"])
+@pytest.mark.parametrize(("seen", "verdict"), [(2, "valid"), (3, "invalid")])
+def test_a_cas_that_lost_a_race_did_nothing(code: str, seen: int, verdict: str) -> None:
+    """Apache ZooKeeper gives the refusal a zxid, and shows no log that has the version."""
+    ops = [
+        Op(0, 0, 0, "invoke", "cas", [None, 3], key=1),
+        Op(1, 1, 1, "invoke", "write", 2, key=1),
+        Op(2, 2, 1, "ok", "write", 2, key=1, position=7),
+        Op(3, 3, 0, "fail", "cas", [None, 3], code, key=1, position=8),
+        Op(4, 4, 0, "invoke", "read", None, key=1),
+        Op(5, 5, 0, "ok", "read", seen, key=1, position=8),
+    ]
+    assert judge(History(ops)).verdict == verdict
