@@ -97,7 +97,7 @@ def _only(model: Model, states: Sequence[Any], last: Task) -> str:
     """What the object could have been instead."""
     if not 0 < len(states) <= MOST_STATES or _follows(model, states, last):
         return NO_ORDER  # if it follows, then not together with all the others
-    shown = wording.listed([model.show(state) for state in states], "or")
+    shown = wording.listed([*dict.fromkeys(map(model.show, states))], "or")
     return f", when the {model.noun} could only have been {shown}"
 
 

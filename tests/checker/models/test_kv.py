@@ -27,3 +27,10 @@ def test_a_sum_is_the_same_with_a_decimal_point_or_without(
 ) -> None:
     calls = [call(2 * i, 2 * i + 1, 0, *op) for i, op in enumerate([("write", 0.5, 0.5), *ops])]
     assert check(merged(*calls), model).verdict == verdict
+
+
+def test_a_value_that_was_written_or_summed_is_named_once() -> None:
+    both = call(0, 3, 0, "write", 2, 2), call(1, 2, 1, "increment", 2, None, "info")
+    history = merged(*both, call(1, 2, 2, "delete"), call(4, 5, 0, "read", None, 9))
+    states = str(check(history, "kv").cause).split("could only have been ")[1]
+    assert states.count("2") == 1
