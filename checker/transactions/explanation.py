@@ -105,8 +105,7 @@ class Explanation:
         text = f"{self._name(reader)} read {self._key(key)} as {value}, "
         if parts.over_lists and flaw.name in WRITTEN:
             text += f"with {element}, "
-        named = self._name(writer) if writer != reader else ""
-        text += FLAWS[flaw.name].format(other=named, before=before, element=element)
+        text += FLAWS[flaw.name].format(other=self._name(writer), before=before, element=element)
         edges = []
         if writer != reader and flaw.name in WRITTEN:
             edges = [(Step(writer, reader, "wr"), f"{self._key(key)}: {element}")]
@@ -212,7 +211,7 @@ class Explanation:
             which = f"with {a}'s {element}" if over_lists else f"which {a} wrote"
             return f"{b} read {key} as {value}, {which}", f"{key}: {element}"
         value, _ = self._read(step.source, step.key, step.writer)
-        missed = self._wrote(step.target, step.key)[0]
+        missed = _value(self._wrote(step.target, step.key)[0])
         how = f", without {b}'s {missed}" if over_lists else f" before {b} overwrote it"
         return f"{a} read {key} as {value}{how}", f"{key} was still {value}"
 

@@ -218,25 +218,25 @@ class _Reader:
         for read in reads[(self.before[reads] >= 0) | (self.after[reads] >= 0)].tolist():
             size[read] = self._of_others(read)
         mixed, reads = reads[size[reads] < 0], reads[size[reads] >= 0]
-        order = reads[np.lexsort((size[reads], parts.key[reads]))]
-        elements, whole = parts.elements.data, dict[int, bool]()
+        # Where anomalies are allowed, a list counts up to the last element that another committed.
+        # If it goes on after that, it comes twice: with that element, and with its very last.
+        cut, left = size.copy(), reads
+        while parts.is_lenient and len(left := left[self._last(left, cut)[1]]):
+            cut[left] -= 1
+        odd = np.flatnonzero(cut[reads] < size[reads])
+        order = reads[np.lexsort((cut[reads], parts.key[reads]))]
+        elements, whole = parts.elements.data, dict.fromkeys(reads[odd].tolist(), False)
         for some in np.split(order, np.flatnonzero(np.diff(parts.key[order])) + 1):
-            rows = zip(some.tolist(), parts.value[some].tolist(), size[some].tolist(), strict=True)
+            rows = zip(some.tolist(), parts.value[some].tolist(), cut[some].tolist(), strict=True)
             whole |= self._compare({read: elements[i : i + n] for read, i, n in rows})
         self._whole(whole, size)
         self._writes(*self._elements(mixed, parts.size))  # they may still show a phantom
-        last, is_odd = self._last(reads, size[reads])
-        # Where anomalies are allowed, a list that ends with what nobody else committed comes twice:
-        # also with the last element that somebody did.
-        odd = np.flatnonzero(is_odd & parts.is_lenient)
-        left = size[reads[odd]]
-        while (sound := self._last(reads[odd], left))[1].any():
-            left -= sound[1]
-        return np.insert(reads, odd, reads[odd]), np.insert(last, odd, sound[0])
+        last, sound = self._last(reads, size)[0], self._last(reads[odd], cut)[0]
+        return np.insert(reads, odd, reads[odd]), np.insert(last, odd, sound)
 
     def _last(self, reads: Column, size: Column) -> tuple[Column, Column]:
         """The last of so many elements of each list, and whether nobody else committed that."""
-        parts, last = self.parts, np.zeros(len(reads), np.int64)
+        parts, size, last = self.parts, size[reads], np.zeros(len(reads), np.int64)
         last[size > 0] = parts.elements[(parts.value[reads] + size - 1)[size > 0]]
         writes = self.done[parts.key[reads] * parts.values + last]
         return last, (size > 0) & ((writes < 0) | (parts.txn[writes] == parts.txn[reads]))
@@ -251,6 +251,9 @@ class _Reader:
             others = [element for element in seen if element not in own]
             if others != seen[: len(others)]:
                 return -1
+        elif not set(own).isdisjoint(others):
+            self.flaws.append(Flaw("duplicate-elements", read, _again(seen)))
+            return -1
         if self.after[read] >= 0 and (later := int(parts.value[self.after[read]])) in others[:-1]:
             self.flaws.append(Flaw("future-read", read, others.index(later)))
         return len(others)

@@ -126,6 +126,27 @@ def test_an_element_that_is_allowed_hides_no_stale_read(
     assert all(name.endswith("-realtime") for name in result.data["names"])
 
 
+@pytest.mark.parametrize(("allow", "odd"), [("phantom", "89"), ("G1a", "7")])
+def test_an_element_that_is_allowed_makes_no_second_order(allow: str, odd: str) -> None:
+    before = t(0, 1, 2, "ax1"), t(1, 1, 5, "ax7", "fail"), t(2, 3, 4, f"rx1{odd}")
+    lists = txns(*before, t(0, 6, 7, "ax2"), t(2, 8, 9, "rx12"))
+    assert Transactions(allow=allow).check(lists, Unlimited()).verdict == "valid"
+    assert allow in Transactions(allow="internal").check(lists, Unlimited()).data["names"]
+
+
+def test_two_orders_that_one_transaction_read_are_told_with_its_name() -> None:
+    lists = txns(t(0, 1, 2, "ax1"), t(1, 1, 2, "ax2"), t(2, 3, 4, "rx12 rx21"))
+    told = Transactions().check(lists, Unlimited()).anomalies
+    assert any("as [1, 2], and T1 as [2, 1]: neither" in one.sentence for one in told)
+
+
+@pytest.mark.parametrize("allow", ["", "G1b"])
+@pytest.mark.parametrize("text", ["ax1 rx11", "ax1 rx111", "ax1 ax2 rx112", "ax1 ax2 rx1212"])
+def test_an_own_append_that_is_read_twice_is_found(text: str, allow: str) -> None:
+    result = Transactions(allow=allow).check(txns(t(0, 1, 2, text)), Unlimited())
+    assert result.data["names"] == {"duplicate-elements": 1}
+
+
 def test_whatever_is_read_an_anomaly_that_is_allowed_is_not_told() -> None:
     for seed in SEEDS:
         rng = Random(seed)
