@@ -185,7 +185,9 @@ class _Reader:
     def _unfit(self, read: int) -> Unfit:
         parts = self.parts
         value = wording.value(parts.told(read))
-        if parts.over_lists:
+        if parts.over_lists and None in (parts.told(read) or ()):
+            why = f"{value}, but null cannot be an element"
+        elif parts.over_lists:
             why = f"{value}, with an element that was appended twice: elements are unique"
         elif parts.value[read]:
             why = f"{value}, which several transactions wrote"

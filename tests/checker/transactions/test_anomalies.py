@@ -315,6 +315,11 @@ def test_write_skew_that_overlaps_on_a_key_nobody_read_is_no_snapshot_isolation(
             [["append", "x", 1], ["append", "x", 1], ["r", "x", [1, 1, 1]]],
             "appended twice",
         ),
+        (
+            [["r", "x", None], ["append", "x", None]],
+            [["r", "x", [None]], ["append", "x", None]],
+            "null cannot be an element",
+        ),
     ],
 )
 def test_what_is_no_transaction_over_lists_is_unknown_with_its_line(
