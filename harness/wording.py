@@ -168,8 +168,8 @@ def _gist(call: Call, answer: Any) -> Any:
         return "there" if f == "exists" else UNSET
     if f not in ASKS and names & {"token", "requests", "deleted"}:
         return f"token {zxid(answer['token'])}" if type(answer.get("token")) is int else UNSET
-    if f == "write" and _is_list(answer, 2, 2) and answer[1] == call.invoke.value:
-        return _gist(call, {"token": answer[0]})
+    if f == "write" and _is_list(answer, 2, 2) and answer[0] != answer[1] == call.invoke.value:
+        return f"token {zxid(answer[0])}" if type(answer[0]) is int else answer
     if _is_list(answer, 2, 2) and isinstance(answer[1], Mapping) and "czxid" in answer[1]:
         return answer[0]
     return answer
