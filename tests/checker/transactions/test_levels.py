@@ -87,9 +87,9 @@ def test_longer_histories_have_an_order_or_a_proof(seeds: Seeds) -> None:
     for seed in seeds(SEARCHED):
         txns = every_level.nearly_serial(seed)
         observed, asked = seen(txns), level("serializable")
-        assert engine._Search(observed, asked, Unlimited()).verdict(most=0).verdict == UNKNOWN
-        found.add(right(txns, observed, asked).verdict)
-    assert found == {VALID, INVALID}
+        unsearched = engine._Search(observed, asked, Unlimited()).verdict(most=0).verdict
+        found.add((unsearched, right(txns, observed, asked).verdict))
+    assert found == {(UNKNOWN, VALID), (UNKNOWN, INVALID)}
 
 
 class Spent:
