@@ -54,6 +54,17 @@ def as_array(numbers: Ints, dtype: str = "int64") -> Any:
     return np.asarray(numbers, dtype)
 
 
+def beyond(column: Ints, low: int, high: int, limit: int) -> int:
+    """The first place from `low` to `high` at which a sorted column is above the limit."""
+    while low < high:
+        middle = (low + high) // 2
+        if column[middle] <= limit:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
 class Table(NamedTuple):
     """Distinct rows of numbers, all of one width, numbered as they come. `rows` has them one after
     the other. Python finds their numbers in the dictionary `known`. Machine code has None there,

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from weaklink.checker.encode.arrays import Ints
+from weaklink.checker.encode.arrays import Ints, beyond
 from weaklink.checker.encode.tasks import CAS, FOREVER, NEVER, NOTHING, READ, REFUSED
 from weaklink.checker.encode.values import INITIAL, Columns
 
@@ -100,14 +100,7 @@ def judge(tasks: Columns, end: int, blocks: Blocks) -> Fault:
 
 def called_by(calls: Ints, rank: int) -> int:
     """How many tasks were called by this rank."""
-    low, high = 0, len(calls)
-    while low < high:
-        middle = (low + high) // 2
-        if calls[middle] <= rank:
-            low = middle + 1
-        else:
-            high = middle
-    return low
+    return beyond(calls, 0, len(calls), rank)
 
 
 def _need(tasks: Columns, known: int, end: int, blocks: Blocks) -> Fault:

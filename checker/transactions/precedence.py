@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from weaklink.checker.encode.arrays import beyond
+
 ORDER, ANTI, APART = range(3)  # the rules of `infer`
 DONE, FULL, CLOSED = range(3)  # how `infer` ended
 NEVER = 1 << 30  # the position of an event that a chain does not have
@@ -58,17 +60,6 @@ def _add(edges: Any, count: int, source: int, target: int, kind: int, cause: int
     edges.source[count], edges.target[count] = source, target
     edges.kind[count], edges.cause[count] = kind, cause
     return count + 1
-
-
-def _beyond(column: Any, low: int, high: int, limit: int) -> int:
-    """The first place from `low` to `high` at which a sorted column is above the limit."""
-    while low < high:
-        middle = (low + high) // 2
-        if column[middle] <= limit:
-            low = middle + 1
-        else:
-            high = middle
-    return low
 
 
 def linked(nodes: int, source: Any, value: Any, count: int) -> tuple[Any, Any]:
@@ -218,7 +209,7 @@ def infer(
             begin, end = writers.begin[g], writers.begin[g + 1]
             if rule == ANTI:  # the first writer of the chain that is after W1
                 limit = next_[event, c] - 1 - (half if to_end else 0) if t1 >= 0 else -1
-                j = _beyond(writers.place, begin, end, limit // halves)
+                j = beyond(writers.place, begin, end, limit // halves)
                 if j < end and writers.txn[j] == t1:
                     j += 1
                 if j == end or writers.txn[j] == r:
@@ -226,7 +217,7 @@ def infer(
                 a, b = halves * r, halves * writers.txn[j] + half
             else:  # the last one that had ended, or with APART started
                 limit = seen[event, c] - (half if rule == ORDER else 0)
-                j = _beyond(writers.place, begin, end, limit // halves) - 1
+                j = beyond(writers.place, begin, end, limit // halves) - 1
                 if j >= begin and writers.txn[j] == r:
                     j -= 1
                 if j < begin or writers.txn[j] == t1:
@@ -460,16 +451,16 @@ def at_once(
                     if t2 < 0 or t2 == t1:
                         continue
                     begin, end = versions.first_write[t2], versions.first_write[t2 + 1]
-                    w = _beyond(versions.key, begin, end, x) - 1
+                    w = beyond(versions.key, begin, end, x) - 1
                     if w < begin or versions.key[w] != x:
                         continue
                 else:
                     g = writers.first_group[x] + j - others
                     begin, end, w = writers.begin[g], writers.begin[g + 1], -1
                     if writers.chain[g] == chain[r]:
-                        w = _beyond(writers.place, begin, end, place[r] - 1) - 1
+                        w = beyond(writers.place, begin, end, place[r] - 1) - 1
                     elif by_time:
-                        w = _beyond(returned, begin, end, call[r] - 1) - 1
+                        w = beyond(returned, begin, end, call[r] - 1) - 1
                     if w < begin or writers.txn[w] == t1:
                         continue
                     t2 = writers.txn[w]
