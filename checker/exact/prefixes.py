@@ -25,12 +25,13 @@ class Contradiction(Struct, frozen=True):
     value: Any = None
 
 
-def first_of(violated: Callable[[int], int | First | None], ends: Sequence[int]) -> First:
+def first_of(violated: Callable[[int], int | range | First | None], ends: Sequence[int]) -> First:
     """The first of the ascending `ends` up to which there is no order, None, or UNDECIDED.
 
     `violated` judges the prefix up to a rank. It says None if that has an order, or UNDECIDED, or a
-    rank up to which there is none: the one that it was asked about, or an earlier one. If that
-    takes long, it may be a generator that returns this.
+    rank up to which there is none: the one that it was asked about, or an earlier one. A range
+    says that there is none, and guesses the places in `ends` where the first one is. If judging
+    takes long, `violated` may be a generator that returns its answer.
 
     Cutting a history short never makes it invalid, so the prefixes are searched by halving. Where
     `violated` names an earlier rank, that is about where the first one is: the search goes back
@@ -38,10 +39,11 @@ def first_of(violated: Callable[[int], int | First | None], ends: Sequence[int])
     after every look.
     """
     low, middle, high = 0, 0, len(ends) - 1
-    asked, step = ALL, 0  # no step: halve
+    asked, step, guess = ALL, 0, range(0)  # no step: halve
     while True:
         said = violated(asked)
-        end = (yield from said) if isinstance(said, Generator) else said
+        said = (yield from said) if isinstance(said, Generator) else said
+        end, guess = (asked, said) if isinstance(said, range) else (said, guess)
         if end == UNDECIDED or (end is None and asked == ALL):
             return end
         if end is None:
@@ -51,9 +53,9 @@ def first_of(violated: Callable[[int], int | First | None], ends: Sequence[int])
         if low == high:
             return ends[high]
         yield
-        middle = (low + high) // 2
-        if step:
-            middle = max(middle, high - step)
+        middle = max((low + high) // 2, high - step if step else 0)
+        if guess:
+            middle = next((it for it in (guess.stop, guess.start - 1) if low <= it < high), middle)
         asked = ends[middle]
 
 

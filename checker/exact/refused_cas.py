@@ -69,7 +69,7 @@ from weaklink.checker.exact.blocks import NEEDED, UNNEEDED, Blocks, called_by
 
 MOST = 2000  # configurations at a time
 LOOKS = 20_000_000  # comparisons of configurations in all: about a second of machine code
-PLACED, STUCK, GAVE_UP = range(3)
+PLACED, GAVE_UP = -1, -2
 KEEP, STEP, LEAVE = range(3)  # a configuration stays, goes along its chain, or to another block
 
 
@@ -130,7 +130,7 @@ class Events(NamedTuple):
 
 
 def place(tasks: Columns, end: int, blocks: Blocks) -> int:
-    """Whether the refusals up to rank `end` can be PLACED among blocks that are fine. Nobody knows
+    """Place the refusals up to rank `end` among blocks that are fine, as `sweep` does. Nobody knows
     before how long that takes. So Python gets more time bit by bit, until machine code pays."""
     ranks, values = len(blocks.zone), len(blocks.state)
     looks = ranks
@@ -146,7 +146,7 @@ def place(tasks: Columns, end: int, blocks: Blocks) -> int:
 
 
 def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) -> int:
-    """Go through the returns, comparing configurations at most `looks` times."""
+    """PLACED, the rank at which no configuration is left, or GAVE_UP after `looks` comparisons."""
     spans = _prepare(tasks, end, blocks, events)
     epoch = _epoch(INITIAL, INITIAL, tasks, blocks, events)
     front, spent = [Configuration(epoch, -1, -1, 0, 0, 0)], [epoch.block]
@@ -185,7 +185,7 @@ def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) 
                 if len(after) >= MOST or looks < 0:
                     return GAVE_UP
             if len(after) == 0:
-                return STUCK
+                return now
             front, after = after, front
             if old > 32:  # forget what earlier fronts had spent; to do so each time is slow
                 del spent[:old]

@@ -33,6 +33,7 @@ BETWEEN = "order between blocks"
 KEPT = "refused though its value was there"
 
 WORK = 2  # microseconds that Python takes to judge a task
+SOON = 63  # ranks within which the operations that are under way have mostly returned
 MOST_REFUSALS = 50  # refusals for which all other blocks are looked at
 
 
@@ -95,13 +96,15 @@ def _judged(values: Values, end: int) -> tuple[Columns, int, Blocks, Fault]:
     return tasks, last, found, speed.run(blocks.judge, tasks, last, found)
 
 
-def _violated(values: Values, end: int) -> int | None:
+def _violated(values: Values, end: int) -> int | range | None:
     """Judge a prefix for `first_of`."""
     tasks, last, found, (kind, seen, _, _) = _judged(values, end)
     if kind != blocks.FINE:
         return values.ranks[seen] if seen < last else end
-    outcome = refused_cas.place(tasks, last, found) if values.refused else refused_cas.PLACED
-    return {refused_cas.PLACED: None, refused_cas.STUCK: end}.get(outcome, UNDECIDED)
+    stuck = refused_cas.place(tasks, last, found) if values.refused else refused_cas.PLACED
+    if stuck >= 0:  # a little early, since the sweep knows of later answers
+        return range(stuck, stuck + SOON)
+    return None if stuck == refused_cas.PLACED else UNDECIDED
 
 
 class _Prefix:
