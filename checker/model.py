@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
+from itertools import product
 from typing import Any
 
 from weaklink.harness import wording
@@ -119,22 +120,23 @@ def elements_of(state: Iterable[Any]) -> str:
 
 
 def _refuse_slips(cls: type) -> None:
-    for name in vars(cls).keys() - MEMBERS:
-        for member in MEMBERS:
-            if member not in vars(cls) and name[0] != "_" and _is_slip(name, member):
-                raise TypeError(
-                    f"{cls.__name__} has `{name}`: did you mean `{member}`? "
-                    f"If not, call it `_{name}`"
-                )
+    for base in cls.__mro__:
+        for name, member in product(vars(base).keys() - MEMBERS, MEMBERS):
+            if member not in vars(base) and name[0] != "_" and _is_slip(name, member):
+                hint = f"did you mean `{member}`? If not, call it `_{name}`"
+                raise TypeError(f"{base.__name__} has `{name}`: {hint}")
 
 
 def _is_slip(name: str, member: str) -> bool:
-    """Whether a name is a member's with a letter more, a letter fewer or two letters swapped.
+    """Whether a name is a member's with a letter more, a letter fewer or two letters swapped. One
+    wrong letter counts only in a long name: `find` is a word of its own.
 
     >>> [_is_slip(name, "kind") for name in ("kinds", "kid", "knid", "find")]
     [True, True, True, False]
     """
     short, long = sorted((name, member), key=len)
+    if len(short) == len(long) > 5 and sum(map(str.__ne__, short, long)) == 1:
+        return True
     return any(
         short in (long[:i] + long[i + 1 :], long[:i] + long[i : i + 2][::-1] + long[i + 2 :])
         for i in range(len(long))

@@ -90,10 +90,15 @@ def is_edge(path: Path) -> bool:
 def test_rooms_import_only_what_they_may() -> None:
     for path in FILES:
         parts = path.relative_to(ROOT).parts
-        if is_edge(path) and "live" not in parts:
+        if parts[0] == "harness" and parts[1] in (*FRONT_DOORS, "commands"):
             continue
         ours = {room_of(name) for name in imported(path)} - {""}
         assert ours <= MAY_IMPORT[parts[0]], path
+
+
+def test_imports_name_their_module_in_full() -> None:
+    """The other rules would not see a relative import."""
+    assert [p for p in FILES if any(name.startswith(".") for name in imported(p))] == []
 
 
 JUDGE = """
@@ -117,6 +122,8 @@ def test_one_file_knows_numba_and_only_its_public_names() -> None:
         (path.name, name) for path in FILES for name in imported(path) if name.startswith("numba")
     }
     assert known == {("compiled.py", "numba"), ("compiled.py", "numba.extending")}
+    used = set(re.findall(r"\bnumba\.(\w+)", (ROOT / "checker/compiled.py").read_text()))
+    assert used <= {"__version__", "config", "extending", "int64", "njit", "typeof"}
 
 
 def test_no_module_imports_itself_by_way_of_others() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 import time
@@ -230,17 +229,6 @@ print(judge("register", "write", 10_000, 20_000), judge("register", "write", 3, 
 print("numba" in sys.modules)
 """)
     assert python(tmp_path, "little.py") == "valid\nvalid valid\nFalse\n"
-
-
-def test_only_one_file_knows_numba_and_only_its_public_names() -> None:
-    here = Path(compiled.__file__).resolve()
-    imports = re.compile(r"^\s*(?:import|from) (numba\S*)", re.MULTILINE)
-    found = {
-        (path.name, name)
-        for path in here.parent.rglob("*.py")
-        for name in imports.findall(path.read_text())
-    }
-    assert found == {("compiled.py", "numba"), ("compiled.py", "numba.extending")}
 
 
 def python(folder: Path, script: str) -> str:

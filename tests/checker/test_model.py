@@ -208,6 +208,11 @@ def test_a_misspelt_member_is_an_error_and_a_helper_is_none() -> None:
     plain = type("Plain", (Bank,), {"refusal": frozenset({"empty"})})
     with pytest.raises(UserError, match="Plain has `refusal`: did you mean `refusals`"):
         check([], plain)
+    with pytest.raises(UserError, match="Plain has `refusal`"):
+        check([], type("Heir", (plain,), {}))
+    with pytest.raises(TypeError, match="Letter has `refuses`: did you mean `refused`"):
+        type("Letter", (Model,), {"refuses": lambda *_: None})
+    type("Fine", (Model,), {"owner": 1})
     type("Fine", (Model,), {"refund": 1, "find": 1, "_kinds": 1, "lands": 1, "land": 1})
 
 
