@@ -70,12 +70,11 @@ class Lost:
                 for node in lacking:
                     missing.setdefault(node or "a node", []).append(gone)
             somewhere = set().union(*seen.values())
-            possible = {call.invoke.value for call in asked}
-            possible -= {call.invoke.value for call in asked if call.is_failed}
+            possible = {call.invoke.value for call in asked if not call.is_failed}
             strange += [_Element(name, value) for value in sorted(somewhere - possible, key=repr)]
             twice += [_Element(name, v, added.get(v), [read]) for v, read in _repeated(its_reads)]
             acknowledged += len(added)
-            recovered += len(somewhere & possible - added.keys())
+            recovered += len((somewhere & possible) - added.keys())
         data: dict[str, Any] = {
             "acknowledged": acknowledged,
             "lost": len(lost),

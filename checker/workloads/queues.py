@@ -141,25 +141,22 @@ class UnorderedQueue(KeyByKey):
         """`data` has what is left at the end, `final-queue`; or the `error`, as Jepsen has it."""
         puts = [call for call in calls_of(calls, "enqueue") if not call.is_failed]
         called = grouped(puts, lambda put: element(put.invoke.value))
-        taken, out = _taken(calls), Counter[Hashable]()
-        for value, take in taken:
-            some = called.get(value, [])
-            if out[value] == len(some) or some[out[value]].invoke.time > take.end:
-                wrong = _nowhere(value, take, calls, taken)
+        out: dict[Hashable, list[Call]] = {}
+        for value, take in _taken(calls):
+            some, before = called.get(value, []), out.setdefault(value, [])
+            if len(before) == len(some) or some[len(before)].invoke.time > take.end:
+                wrong = _nowhere(value, take, calls, before)
                 return OfKey({"error": f"can't dequeue {value}"}, wrong)
-            out[value] += 1
-        data = {"final-queue": in_order(v for v, some in called.items() for _ in some[out[v] :])}
-        return OfKey(data, lacks=None if taken else "nothing was taken out")
+            before.append(take)
+        left = in_order(v for v, some in called.items() for _ in some[len(out.get(v, ())) :])
+        return OfKey({"final-queue": left}, lacks=None if out else "nothing was taken out")
 
 
-def _nowhere(
-    value: Hashable, take: Call, calls: Sequence[Call], taken: Sequence[Taken]
-) -> Violation:
-    """Why a value cannot have been in the queue: who took it before, or put it in too late."""
+def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Call]) -> Violation:
+    """Why a value cannot have been in the queue: who took it `before`, or put it in too late."""
     text = f"{who(take)} took {wording.value(value)}"
-    before = [other for v, other in taken if v == value and other.end <= take.end]
     puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
-    if before[0] is not take:
+    if before:
         text += f", which {who(before[0])} had taken already"
         edges = (
             edge(before[0], take, "order", "took it"),

@@ -69,6 +69,10 @@ def test_refused_element_that_is_there_is_unexpected() -> None:
     assert found.verdict == INVALID and found.data["unexpected"] == 1
 
 
+def test_refused_element_that_was_added_again_may_be_there() -> None:
+    assert judge(("add", "fail", 1), ("add", "ok", 1), ("elements", "ok", [1])).verdict == VALID
+
+
 def test_element_that_nobody_added_is_named_also_where_another_is_lost() -> None:
     assert judge(("add", "ok", 1), ("elements", "ok", [1, 7])).verdict == INVALID
     both = judge(("add", "ok", 1), ("elements", "ok", [7])).cause

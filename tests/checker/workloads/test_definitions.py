@@ -309,6 +309,11 @@ def test_reports_have_jepsens_fields(tmp_path: Path) -> None:
     assert (queue["lost"], queue["duplicated"], queue["unexpected"]) == ([2], [1], [3])
 
 
+def test_value_that_one_drain_has_twice_is_not_said_to_have_failed(tmp_path: Path) -> None:
+    result = check(tmp_path, "unordered-queue", *PUTS, *both(0, "drain", "nil", "[1 1]"))
+    assert result.headline == "the queue delivered 1 more often than it was put in"
+
+
 def test_bank_names_the_transfer_that_was_seen_by_half(tmp_path: Path) -> None:
     result = check(
         tmp_path, "bank:10", TRANSFER[0], *both(1, "read", "nil", "{0 0, 1 5}"), TRANSFER[1]
