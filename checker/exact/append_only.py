@@ -41,7 +41,7 @@ LATE = "out of order"
 
 
 class Chain(Struct):
-    """By place, who changed to it and who saw it. The initial state is at place `first`."""
+    """For each place, the task that led to it and those that saw it. The start is at `first`."""
 
     writers: dict[int, Task]
     readers: dict[int, list[Task]]

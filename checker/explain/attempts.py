@@ -1,12 +1,12 @@
 """Attempts: how far orders of a few operations get, and why nothing can come next.
 
-The search goes from return to return as the frontier search does, and keeps for every configuration
-a short way to it. Of the five rules it uses two that any reader can follow: an observer is
-placed as soon as it is legal (R1), and of open operations of one class the one that returns first
-is taken (R2); and a configuration is left out where another with the same state and the same
-operations that returned has used fewer of those that never did. So what is found are not all
-orders, but every state in which the operation that must come next is refused, with a shortest
-order that leads there.
+The search goes from return to return as the frontier search does, and keeps a short way to every
+configuration. It uses two rules of that search, which any reader can follow. An observer is placed
+as soon as it is legal (R1). Of open operations of one class, the first to return is taken (R2).
+
+A configuration is also left out if another differs only in that it has used fewer unanswered
+operations. So not all orders are found. But every state is, in which the operation that must come
+next is refused, each with a shortest order that leads there.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.encode.tasks import Task, classes, until
 from weaklink.checker.explain.core import Core, Way, observing
-from weaklink.checker.explain.words.any_model import why_not
+from weaklink.checker.explain.words.any_model import why_in_vain, why_not
 from weaklink.checker.model import Model, tag
 from weaklink.harness.contracts.checker import Attempt, Budget, Refusal, Step
 from weaklink.harness.history import History
@@ -34,7 +34,6 @@ MOST_LOOKS = 10_000  # configurations; beyond that nothing is told
 MOST_WHOLE, FEW_LOOKS = 300, 2_000  # tasks and configurations of an order of all beside the core's
 MOST_REFUSALS = 12
 MOST_STEPS = 60  # of an order, the last ones
-REFUSED_THERE = "what must come next is refused there, too"
 
 
 Stop = tuple[Task, Way]  # a task that must come next, and an order after which it cannot
@@ -211,8 +210,7 @@ class _Orders:
         for task in (goal, *(task for task, after in afters if after is None)):
             yield task, why_not(model, state, task)
         for task, after in (pair for pair in afters if pair[1] is not None):
-            effect = "no change" if tag(after) == tag(state) else model.show(after)
-            yield task, f"could come, and lead to {effect}: {REFUSED_THERE}"
+            yield task, why_in_vain(model, state, after)
 
     def _refused_before(self, goal: Task, ways: Sequence[Way]) -> Iterator[int]:
         """The places of an order where the goal could have come, had the state allowed it: after

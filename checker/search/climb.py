@@ -40,7 +40,7 @@ from weaklink.checker.search.walk import (
 
 BASE = 8  # rows of a climb that has met no difficulty
 EVERY = 32  # steps between two marks to go back to
-BACK = 16  # steps that the first climb at a place goes back, half of those of the second
+BACK = 16  # steps that a climb goes back, doubled for each one that died at this place
 MOST_MARKS = 128
 TRIES = 8  # after so many at one place all of the frontier is kept
 BEYOND = 32  # steps that a longer window goes on after the place

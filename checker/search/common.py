@@ -122,8 +122,8 @@ class View(Struct, frozen=True):
 
 
 class Scan:
-    """One key's tasks as steps, with its state table. With `drop` the tasks are left out that make
-    no difference to whether there is an order.
+    """One key's tasks as steps, with its state table. `drop` leaves out the tasks that make no
+    difference to whether there is an order.
 
     At step k the task `returns[k]` must be linearized, and the tasks that have been called before
     that and have not returned are open. Each open task has a bit of a mask: a returned task's bit
@@ -133,7 +133,6 @@ class Scan:
 
     def __init__(self, model: Model, tasks: Sequence[Task], *, drop: bool = True) -> None:
         heads, class_of = classes(tasks)
-        self.model = model
         self.table = Table(model, heads)
         table, count = self.table, len(heads)
         sure, lost = [0] * count, [0] * count

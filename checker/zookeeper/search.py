@@ -18,13 +18,13 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit, is_list
+from weaklink.checker.calls import Unfit
 from weaklink.checker.encode.tasks import FOREVER
 from weaklink.checker.search.common import SLICE
 from weaklink.checker.violation import Rule, Violation, result_of
 from weaklink.checker.zookeeper.chain import Chains, Link, State, session
 from weaklink.checker.zookeeper.place import Witness
-from weaklink.checker.zookeeper.request import READS, Request, shown, who
+from weaklink.checker.zookeeper.request import Request, shown, who
 from weaklink.harness import wording
 from weaklink.harness.clock import show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
@@ -163,12 +163,11 @@ def _until(asked: Sequence[Request], time: int) -> list[Request]:
 
 def _answer(r: Request) -> str:
     """A request and what came of it, without its Stat."""
+    came = wording.say(r).came if r.f == "read" else "was acknowledged"
     if r.is_failed:
-        answer = f"was refused with {r.code}"
-    elif r.f not in READS:
-        answer = "was done"
-    elif is_list(r.result, 2) and isinstance(r.result[1], dict):
-        answer = f"was told {wording.value(r.result[0])}"
-    else:
-        answer = f"was told {wording.value('a Stat' if isinstance(r.result, dict) else r.result)}"
-    return f"{who(r)} {answer} at {show(r.ret)}"
+        came = f"was refused with {r.code}"
+    elif r.f == "exists":
+        came = "found no znode" if r.result is None else "found the znode"
+    elif r.f in ("getData", "getChildren"):
+        came = f"returned {wording.value(r.result[0])}"
+    return f"{who(r)} {came} at {show(r.ret)}"

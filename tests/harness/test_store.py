@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
+from hypothesis import given, strategies as st
 
 from weaklink.harness import op
 from weaklink.harness.contracts.protocol import dump_of
@@ -18,7 +19,7 @@ from weaklink.harness.history import History
 from weaklink.harness.outcome import Judged, RunResult
 from weaklink.harness.plan.model import Named, Plan
 from weaklink.harness.plan.read import read_plan
-from weaklink.harness.store import RunFolder, folder_name, load_run, open_run, remove
+from weaklink.harness.store import RunFolder, file_name, folder_name, load_run, open_run, remove
 
 PLAN = Plan("demo", Named("toy"), Named("register"), seed=7)
 STARTED = datetime(2026, 2, 28, 18, 0, 0, 250_000, timezone(timedelta(hours=1)))
@@ -176,3 +177,10 @@ def test_figures_that_json_does_not_know_are_kept_as_text(tmp_path: Path) -> Non
 
 def test_start_in_another_zone_is_another_name() -> None:
     assert folder_name(STARTED.astimezone(UTC)) == "20260228T170000.250+0000"
+
+
+@given(st.text())
+def test_file_names_are_plain_and_stay_in_their_folder(text: str) -> None:
+    name = file_name(text)
+    assert set(name) <= set("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
+    assert not name.startswith(".")

@@ -7,8 +7,19 @@ from typing import Any
 import pytest
 
 from weaklink.harness.history import Call
-from weaklink.harness.op import fail, invoke, ok
-from weaklink.harness.wording import describe, few, listed, route, say, several, value, zxid
+from weaklink.harness.op import fail, info, invoke, ok
+from weaklink.harness.wording import (
+    bare,
+    describe,
+    few,
+    listed,
+    route,
+    say,
+    several,
+    show_error,
+    value,
+    zxid,
+)
 
 
 @pytest.mark.parametrize(
@@ -51,3 +62,43 @@ def test_counts_and_lists() -> None:
 
 def test_value_hides_what_a_terminal_would_obey() -> None:
     assert value("a\u202e  \x1b") == '"a�  \\u001b"'
+
+
+def test_operations_in_words() -> None:
+    write, read, cas = invoke("write", 7), invoke("read"), invoke("cas", (3, 5))
+    refused = fail(cas, "precondition-failed", observed=4)
+    told = [
+        describe(Call(write, ok(write, 7))),
+        describe(Call(write, info(write, "timeout"))),
+        describe(Call(write, None)),
+        describe(Call(read, ok(read, 4))),
+        describe(Call(read, ok(read, None))),
+        describe(Call(read, fail(read, ["timeout", "n1"]))),
+        describe(Call(cas, ok(cas, (3, 5)))),
+        describe(Call(cas, refused)),
+        describe(Call(cas, fail(cas, None))),
+    ]
+    assert told == [
+        "write 7 ✓", "write 7 ?", "write 7 ?", "read → 4", "read → nothing", "read ✗ timeout",
+        "cas 3→5 ✓", "cas 3→5 ✗ saw 4", "cas 3→5 ✗",
+    ]  # fmt: skip
+
+
+def test_transactions_in_words_by_their_parts() -> None:
+    asked = invoke("txn", [["append", "x", 3], ["r", "y", None]])
+    long = invoke("txn", [["r", "y", None]] * 4)
+    told = [
+        describe(Call(asked, ok(asked, [["append", "x", 3], ["r", "y", [1, 2]]]))),
+        describe(Call(asked, info(asked, "timeout"))),
+        describe(Call(asked, fail(asked, "aborted"))),
+        describe(Call(long, ok(long, [["r", "y", [*range(30)]]] * 4))),
+    ]
+    assert told == [
+        "append x 3, r y [1, 2] ✓", "append x 3, r y ?", "append x 3, r y ✗ aborted",
+        "r y [..., 27, 28, 29] (30), " * 2 + "r y [..., 27, 28, 29] (30) and 1 more ✓",
+    ]  # fmt: skip
+
+
+def test_long_values_are_cut() -> None:
+    assert show_error("x" * 100 + "new", 10) == "xxxxxxx..."
+    assert bare("x" * 100 + "new", 20) == "..." + "x" * 14 + "new"

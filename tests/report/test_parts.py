@@ -1,4 +1,4 @@
-"""The parts of pictures: words, scales, what is left out, and that nothing covers anything."""
+"""The parts of pictures: texts, scales, what is left out, and that nothing covers anything."""
 
 from __future__ import annotations
 
@@ -13,64 +13,18 @@ from msgspec.structs import replace
 from weaklink.harness.clock import MS, SECOND
 from weaklink.harness.contracts.checker import Anomaly, Edge
 from weaklink.harness.history import Call, History
-from weaklink.harness.op import FAIL, INFO, fail, info, invoke, ok
+from weaklink.harness.op import FAIL, INFO, invoke, ok
 from weaklink.harness.report import anomaly as picture, graph, latency, timeline
 from weaklink.harness.report.anomaly import window
 from weaklink.harness.report.canvas import fit, scale, width, wrap
 from weaklink.harness.report.lanes import MAX_CORE, MAX_LANES, choose, core_of, index_calls, lanes
-from weaklink.harness.store import file_name
-from weaklink.harness.wording import bare, describe, show_error
 
 
 def said(path: Path) -> str:
     return " ".join(" ".join(ET.parse(path).getroot().itertext()).split())
 
 
-def test_operations_in_words() -> None:
-    write, read, cas = invoke("write", 7), invoke("read"), invoke("cas", (3, 5))
-    refused = fail(cas, "precondition-failed", observed=4)
-    told = [
-        describe(Call(write, ok(write, 7))),
-        describe(Call(write, info(write, "timeout"))),
-        describe(Call(write, None)),
-        describe(Call(read, ok(read, 4))),
-        describe(Call(read, ok(read, None))),
-        describe(Call(read, fail(read, ["timeout", "n1"]))),
-        describe(Call(cas, ok(cas, (3, 5)))),
-        describe(Call(cas, refused)),
-        describe(Call(cas, fail(cas, None))),
-    ]
-    assert told == [
-        "write 7 ✓", "write 7 ?", "write 7 ?", "read → 4", "read → nothing", "read ✗ timeout",
-        "cas 3→5 ✓", "cas 3→5 ✗ saw 4", "cas 3→5 ✗",
-    ]  # fmt: skip
-
-
-def test_transactions_in_words_by_their_parts() -> None:
-    asked = invoke("txn", [["append", "x", 3], ["r", "y", None]])
-    long = invoke("txn", [["r", "y", None]] * 4)
-    told = [
-        describe(Call(asked, ok(asked, [["append", "x", 3], ["r", "y", [1, 2]]]))),
-        describe(Call(asked, info(asked, "timeout"))),
-        describe(Call(asked, fail(asked, "aborted"))),
-        describe(Call(long, ok(long, [["r", "y", [*range(30)]]] * 4))),
-    ]
-    assert told == [
-        "append x 3, r y [1, 2] ✓", "append x 3, r y ?", "append x 3, r y ✗ aborted",
-        "r y [..., 27, 28, 29] (30), " * 2 + "r y [..., 27, 28, 29] (30) and 1 more ✓",
-    ]  # fmt: skip
-
-
-@given(st.text())
-def test_file_names_are_plain_and_stay_in_their_folder(text: str) -> None:
-    name = file_name(text)
-    assert set(name) <= set("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-    assert not name.startswith(".")
-
-
-def test_long_values_are_cut() -> None:
-    assert show_error("x" * 100 + "new", 10) == "xxxxxxx..."
-    assert bare("x" * 100 + "new", 20) == "..." + "x" * 14 + "new"
+def test_long_texts_are_cut_or_wrapped_to_their_width() -> None:
     assert fit("a long text", width("a lon…", 9), 9) == "a lon…"
     assert wrap("one two three", width("one two", 9), 9) == ["one two", "three"]
 

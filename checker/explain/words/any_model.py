@@ -216,6 +216,12 @@ def why_not(model: Model, state: Any, task: Task) -> str:
     return f"returned {wording.value(answer)}, but {fact}"
 
 
+def why_in_vain(model: Model, state: Any, after: Any) -> str:
+    """Why a task that is legal in a state does not help, though it leads to the state `after`."""
+    effect = "no change" if tag(after) == tag(state) else model.show(after)
+    return f"could come, and lead to {effect}: what must come next is refused there, too"
+
+
 def _unwrapped(model: Model, value: Any, result: Any) -> tuple[Any, Any]:
     """Argument and answer without the key, or the process, that some models get with them."""
     if model.keyed:

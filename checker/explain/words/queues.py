@@ -136,7 +136,7 @@ def _is_plain(
         return len(others) == 1
     before = first
     for pair in others:
-        if (pair.put.at, before.at) not in pairs or before is None:
+        if (pair.put.at, before.at) not in pairs:
             return False
         if pair.take is None:
             return True

@@ -5,7 +5,7 @@
  * it that way.
  *
  * unsynced WORK SAFE MOUNTPOINT CONTROL: in the foreground; ends when it is unmounted. CONTROL is the
- * control file of a node's disk (disk_faults.py): syncs take longer by what it says, and there is no
+ * control file of a node's disk (control_file.py): syncs take longer by what it says, and there is no
  * room where it says so; it is told how many of each there were. What changes the files is done one
  * at a time, but nobody waits for the slow sync of another file.
  */

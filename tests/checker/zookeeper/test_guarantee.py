@@ -24,7 +24,7 @@ ALL = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
 
 @pytest.fixture(autouse=True)
 def short_ladder(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is left of a broken history, test_ladder.py asks; its search takes most of the time."""
+    """What is left of a broken history, test_levels.py asks; its search takes most of the time."""
     monkeypatch.setattr("weaklink.checker.zookeeper.levels.MOST_SEARCHED", 20)
 
 

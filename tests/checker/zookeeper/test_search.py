@@ -193,7 +193,12 @@ def test_shortest_prefix_without_an_order_is_shown() -> None:
     (anomaly,) = result.anomalies
     assert history.ops[anomaly.at].time == 4 * MS
     assert anomaly.sentence == result.cause
-    assert "read /kx by process 1 was told nothing at 5 ms" in anomaly.sentence
+    assert "read /kx by process 1 returned nothing at 5 ms" in anomaly.sentence
+
+
+def test_znode_that_nobody_made_is_said_to_be_found() -> None:
+    history = merged(asked(0, 0, "exists", "/a", {"version": 0}))
+    assert "exists /a by process 0 found the znode" in ordered(Witness(history), Unlimited()).cause
 
 
 def test_time_limit_makes_it_unknown() -> None:
