@@ -10,7 +10,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, explaining
+from weaklink.checker.budget import DEFAULT_MEMORY_LIMIT, default_budget, explaining
 from weaklink.checker.calls import Unfit, tally
 from weaklink.checker.compiled import may_pay
 from weaklink.checker.decide.decide import KeyVerdict
@@ -153,9 +153,9 @@ class Linearizable:
             decide_together(model, tasks, report, budget)
         rounds = Rounds(deciding(model, left()), self.memory_limit, report)
         if self.jobs > 1 and len(tasks) - len(verdicts) > 1:
-            from weaklink.checker.decide.workers import Workers, patience
+            from weaklink.checker.decide.workers import PATIENCE, Workers
 
-            rounds.run(budget, patience())
+            rounds.run(budget, default_budget(PATIENCE))
             if len(rounds.reached) > 1 and not rounds.stopped:
                 rounds.close()
                 workers = Workers(self.jobs, report, rounds.reached)

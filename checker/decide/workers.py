@@ -16,18 +16,11 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from multiprocessing.connection import Connection, wait
-from types import MappingProxyType
 from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.budget import (
-    TimeBudget,
-    budget_after,
-    compiling,
-    default_budget,
-    tell_compiling,
-)
+from weaklink.checker.budget import TimeBudget, budget_after, bytes_words, compiling, tell_compiling
 from weaklink.checker.decide.decide import KeyVerdict
 from weaklink.checker.decide.rounds import Reached, Rounds, deciding
 from weaklink.checker.encode.tasks import Task
@@ -39,7 +32,7 @@ from weaklink.harness.contracts.checker import Budget
 GRACE = 5.0  # seconds a worker has beyond the time limit to say how far it came
 LOOK_EVERY = 0.1  # seconds between two looks at the budget
 NEVER = 1 << 62
-PATIENCE = SECOND // 2
+PATIENCE = SECOND // 2  # how long it is worth waiting for one process alone
 
 
 class Job(Struct, frozen=True):
@@ -68,11 +61,6 @@ class Message(Struct, frozen=True):
     compiling: bool = False
 
 
-def patience() -> Budget:
-    """How long it is worth waiting for one process alone."""
-    return default_budget(PATIENCE)
-
-
 class Workers:
     """Decides keys in `jobs` processes; `report`, `reached` and `stopped` as those of Rounds;
     `reached` begins with how far the keys came before.
@@ -81,10 +69,7 @@ class Workers:
     """
 
     def __init__(
-        self,
-        jobs: int,
-        report: Callable[[int, KeyVerdict], None],
-        reached: Mapping[int, Reached] = MappingProxyType({}),
+        self, jobs: int, report: Callable[[int, KeyVerdict], None], reached: Mapping[int, Reached]
     ) -> None:
         self._jobs = jobs
         self._report = report
@@ -95,9 +80,7 @@ class Workers:
     def run(
         self, model: Model, keys: Mapping[int, Sequence[Task]], memory_limit: int, budget: Budget
     ) -> None:
-        """Decide the keys within the budget; no process is left."""
-        for place in keys:
-            self.reached.setdefault(place, Reached(-1, ()))
+        """Decide the keys within the budget. The processes share the memory, and none is left."""
         spent, end, limit = 0, NEVER, NEVER
         if isinstance(budget, TimeBudget):
             spent, end, limit = budget.spent, budget.end, budget.limit
@@ -112,6 +95,9 @@ class Workers:
         with ExitStack() as stack:
             module = "weaklink.checker.decide.workers"
             self._listen([stack.enter_context(working(it, module)) for it in orders], budget)
+        if memory < memory_limit and self.stopped == f"memory limit of {bytes_words(memory)}":
+            each = f"{bytes_words(memory)} for each of {len(shares)} processes"
+            self.stopped = f"memory limit of {bytes_words(memory_limit)} ({each})"
 
     def _listen(self, workers: Sequence[subprocess.Popen[bytes]], budget: Budget) -> None:
         """Hear all workers out; those that say nothing long after the budget is spent are left."""

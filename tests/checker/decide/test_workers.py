@@ -51,8 +51,9 @@ class Stalled(CasRegister):
 def run(model: Any, encoded: Encoded, budget: Any, memory: int = LIMIT) -> Any:
     """What the workers found, and the workers."""
     found: dict[int, KeyVerdict] = {}
-    workers = Workers(2, found.__setitem__)
-    workers.run(model, dict(enumerate(encoded.tasks)), memory, budget)
+    keys = dict(enumerate(encoded.tasks))
+    workers = Workers(2, found.__setitem__, dict.fromkeys(keys, Reached(-1, ())))
+    workers.run(model, keys, memory, budget)
     return found, workers
 
 
@@ -80,7 +81,7 @@ def test_workers_stop_at_the_memory_limit_and_say_how_far_they_came() -> None:
     encoded = encode(history, CasRegister(), "key")
     found, workers = run(CasRegister(), encoded, default_budget(60 * SECOND), 128 << 20)
     assert sorted(encoded.keys[place] for place in found) == [0, 1, 2]
-    assert workers.stopped == "memory limit of 64 MB"
+    assert workers.stopped == "memory limit of 128 MB (64 MB for each of 2 processes)"
     (reached,) = workers.reached.values()
     assert reached.proved > 0 and reached.hard
 
