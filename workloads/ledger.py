@@ -19,7 +19,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.clock import Nanos
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, reads_of_every_key
 from weaklink.harness.op import OK, Op, invoke
 from weaklink.harness.plan import option
 from weaklink.harness.recipe import Do, Running
@@ -73,12 +73,13 @@ def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload
             value = rng.randint(1, MOST) if rules.answer is sum else next(numbers)
             return invoke(rules.adds, value, key=key)
 
+        finals = [invoke("read", key=key, node=at) for key, at in reads_of_every_key(keys, nodes)]
         return Workload(
             name=name,
             needs=frozenset({"txn"}),
             generator=gen.lift(next_op),
             movable=True,
-            final=gen.retry([invoke("read", key=key) for key in keys], TRIES, TRY_AGAIN),
+            final=gen.retry(finals, TRIES, TRY_AGAIN),
             checkers={checker.name: checker},
             listable=True,
             wrap=Clients(Ledger, rules),
@@ -89,7 +90,7 @@ def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload
     return workload
 
 
-# Options of each: `keys` (4), `read_share` (0.5).
+# Options of each: `keys` (4), `read_share` (0.5). The final reads go through every node.
 LEDGERS: Mapping[str, Callable[..., Workload]] = {
     "jepsen:counter": _ledger("jepsen:counter", Counter(), Rules("add", 1, sum)),
     "set-full": _ledger("set-full", EveryRead(linearizable=True), Rules("add", 1, list)),

@@ -7,6 +7,7 @@ from itertools import count
 from random import Random
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.workloads.anomalies import Causal, Sequential
@@ -44,16 +45,17 @@ class Writer(Translator):
 
 
 def sequential(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `parts` (3 of each key), `read_share` (0.6). Raises ValueError."""
+    """Options: `parts` (3 of each key), `read_share` (0.6). The first reads go through each node in
+    turn, since clients may all leave one. Raises ValueError."""
     option.known(options, ("parts", "read_share"))
     parts = option.count(options, "parts", 3)
     reads = option.share(options, "read_share", 0.6)
-    last = 0
+    last, unread = 0, iter(nodes)
 
     def next_op(ctx: gen.Context) -> Op:
         nonlocal last
         if last and rng.random() < reads:
-            return invoke("read", max(1, last - rng.randrange(RECENT)))
+            return invoke("read", max(1, last - rng.randrange(RECENT)), node=next(unread, UNSET))
         last += 1
         return invoke("write", last)
 
@@ -86,14 +88,20 @@ class Linked(Translator):
 
 
 def causal(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """One thread a key reads, writes, reads, writes and reads, and goes on to the next key. There
-    are no options. Raises ValueError."""
+    """One thread a key reads, writes, reads, writes and reads, and goes on to the next key. The
+    first keys each go through one node, since clients may all leave one. There are no options.
+    Raises ValueError."""
     option.known(options, ())
-    turn = [invoke("read-init"), invoke("write", 1), invoke("read"), invoke("write", 2)]
+    steps = ("read-init", None), ("write", 1), ("read", None), ("write", 2), ("read", None)
+
+    def turn(key: int) -> list[Op]:
+        node = nodes[key - 1] if key <= len(nodes) else UNSET
+        return [invoke(f, value, node=node) for f, value in steps]
+
     return Workload(
         name="causal",
         needs=frozenset({"read", "write"}),
-        generator=gen.concurrent(1, count(1), lambda key: [*turn, invoke("read")]),
+        generator=gen.concurrent(1, count(1), turn),
         final=None,
         checkers={"causal": Causal()},
         wrap=Linked,

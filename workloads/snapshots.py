@@ -66,7 +66,7 @@ def bank(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         needs=frozenset({"txn"}),
         generator=gen.lift(next_op),
         movable=True,
-        final=gen.retry([invoke("read")], TRIES, TRY_AGAIN),
+        final=gen.retry([invoke("read", node=node) for node in nodes], TRIES, TRY_AGAIN),
         checkers={"bank": Bank(0, accounts, negative=True)},
         wrap=Clients(Teller, accounts),
         asks=frozenset({"transfer", "read"}),

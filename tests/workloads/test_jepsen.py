@@ -106,6 +106,11 @@ def test_few_seconds_on_a_bundled_system_are_enough_to_judge(name: str, seeds: S
         assert not {check: judged.cause for check, judged in results.items() if judged.exit}
 
 
+@pytest.mark.parametrize(("name", "seed"), [("set-full", 42210045), ("causal", 1069)])
+def test_node_that_all_its_clients_left_at_the_start_is_still_read(name: str, seed: int) -> None:
+    assert run(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")[name].verdict == "valid"
+
+
 @pytest.mark.parametrize(
     ("name", "bug"),
     [
