@@ -8,7 +8,7 @@ looks at what was *accepted*. A history is valid if and only if, for each lock,
 - T2 a client that asked after another had been given a token got a higher one;
 - T3 no two held it at one zxid: nobody was the holder in a state before the one in which an earlier
   holder itself gave it up;
-- T4 at a guarded register: no accepted write came, in zxid order, after one with a higher token;
+- T4 at a guarded register: every accepted write has a lower zxid than those with higher tokens;
 - T5 at one without a guard, also: none came after a holder with a higher token was there.
 
 A write by a holder that has lost the lock but comes before any write of the next is T4's *allowed*
@@ -31,6 +31,7 @@ from weaklink.checker.calls import (
     by_key,
     calls_of,
     greatest_before,
+    greatest_so_far,
     grouped,
     name_of,
     number,
@@ -254,14 +255,14 @@ def went_back(turns: Turns) -> Iterator[Violation]:
 
 
 def two(turns: Turns) -> Iterator[Violation]:
-    """T3: who held it in a state before the one in which an earlier one itself gave it up."""
+    """T3: who held it in a state before the one in which an earlier one itself gave it up. Of two
+    in one state, the one that gave it up last counts as the earlier."""
     known = [section for section in turns if section.acquire.position is not None]
-    last, freed = None, -1  # of those that gave it up themselves, who did so last, and where
-    for section in sorted(known, key=lambda section: zxid_of(section.acquire)):
-        if last is not None and zxid_of(section.acquire) < freed:
+    known.sort(key=lambda section: (zxid_of(section.acquire), -(section.freed_at or 0)))
+    freed_last = greatest_so_far(known, lambda section: section.freed_at or 0)
+    for last, section in zip(freed_last, known[1:], strict=False):
+        if zxid_of(section.acquire) < (last.freed_at or 0):
             yield _both(last, section.acquire)
-        if section.freed_at is not None and section.freed_at > freed:
-            last, freed = section, section.freed_at
 
 
 def _both(earlier: Section, b: Call) -> Violation:
@@ -277,9 +278,10 @@ def _both(earlier: Section, b: Call) -> Violation:
 
 
 def stale(turns: Turns, *, guarded: bool = True) -> Iterator[Violation]:
-    """T4 and T5: writes in zxid order, each against the newest token seen before it: of a write,
-    or where there is no guard also of a holder."""
-    events = [(section, call) for section in turns for call in section.writes if call.is_ok]
+    """T4 and T5: writes in zxid order, each against the newest token of a write before it or at its
+    zxid. Where there is no guard, also against that of a holder before it."""
+    newest_first = sorted(turns, key=lambda section: -section.token)
+    events = [(section, call) for section in newest_first for call in section.writes if call.is_ok]
     if not guarded:  # at one zxid writes come first: they are part of the state that a holder saw
         events += [(s, s.acquire) for s in turns if s.acquire.position is not None]
     events.sort(key=lambda event: zxid_of(event[1]))

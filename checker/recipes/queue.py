@@ -7,8 +7,8 @@ take at once. A history is valid if and only if, for each queue,
 - Q1 no item, by number or by value, was taken twice;
 - Q2 an item that was taken had been put: its put was called before the take returned, has a lower
   zxid, did not certainly fail, and was told this number if it was told one;
-- Q3 numbers of items grow with the zxids of their creates and with real time, and so do, in the
-  order in which they were taken, those of their deletes;
+- Q3 of two puts, or of two takes, the one with the higher item has the higher zxid; and so has a
+  put or take that was called after another had returned. The same zxid is not higher;
 - Q4 no item was passed over or lost: one that a put had been told of is there until a take of it.
   So before a higher number was taken, and where a take found the queue empty that was called after
   the put had returned, a take of this item, ok or of unknown outcome, must have been called; and no
@@ -64,7 +64,7 @@ class Queue:
             puts, takes = _answered(group, "put"), _answered(group, "take")
             violations += [*_taken_twice(takes), *_nowhere(takes, group)]
             violations += [*_order(puts), *_order(takes), *_out_of_order([*puts, *takes])]
-            violations += _lost(puts, group)
+            violations += _lost(puts, takes, group)
         data: dict[str, Any] = {
             "put": len(answered(calls, "put")),
             "taken": len(answered(calls, "take")),
@@ -114,9 +114,9 @@ def _value(call: Call) -> Any:
 
 
 def _answered(group: Sequence[Call], f: str) -> list[Call]:
-    """The calls of `f` that came out ok and say their item, by zxid."""
+    """The calls of `f` that came out ok and say their item: by zxid, at one the highest first."""
     calls = [call for call in answered(group, f) if _item(call) is not None]
-    return sorted(calls, key=lambda call: (zxid_of(call), call.invoke.index))
+    return sorted(calls, key=lambda call: (zxid_of(call), -_number(call)))
 
 
 def _did(call: Call) -> str:
@@ -178,22 +178,21 @@ def _order(calls: Sequence[Call]) -> Iterator[Violation]:
 
 def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Q3 for real time: one that was called after another had returned has a higher zxid."""
-    first: Call | None = None  # of those with higher zxids, the first that returned
-    for call in sorted(filter(zxid_of, calls), key=zxid_of, reverse=True):
-        if first is not None and first.end < call.invoke.time:
+    highest_before = greatest_before(calls, zxid_of)
+    for call in filter(zxid_of, calls):
+        if (first := highest_before(call)) and zxid_of(first) >= zxid_of(call):
             text = f"{_did(call)}, though {_had(first)} item {_item(first)} {at_zxid(first)}"
             edges = (edge(first, call, "rt"), then(call, first))
             yield Violation(ORDER, f"{text} before it asked", call, (first,), edges)
-        if first is None or call.end < first.end:
-            first = call
 
 
-def _lost(puts: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
+def _lost(
+    puts: Sequence[Call], takes: Sequence[Call], group: Sequence[Call]
+) -> Iterator[Violation]:
     """Q4: items that must have been there when a take went past them. A take may have deleted its
     item from its call on, and any item if it does not say which."""
     tries = [call for call in calls_of(group, "take") if not call.is_failed]
     called = {_item(call): call.invoke.time for call in reversed(tries)}  # the first of each
-    takes = [call for call in answered(tries, "take") if _item(call) is not None]
     taken = {_item(call): call for call in takes}
     empties = by_end(filter(_is_empty, group))
     first_take = first_from(takes, _number)

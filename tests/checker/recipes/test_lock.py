@@ -66,6 +66,16 @@ def test_write_with_an_older_token_after_a_newer_write_is_invalid_and_named():
     assert {e.kind for e in anomaly.edges} == {"rt", "order", "token"}
 
 
+def test_write_with_an_older_token_at_the_zxid_of_a_newer_write_is_invalid():
+    result = judge(merged(acquire(0, 1, 0, 5), *TWO_TURNS[3:], write(12, 13, 0, 3, 9)))
+    assert result.data["broken"] == {LOCK.stale.name: 1}
+
+
+def test_two_holders_at_one_zxid_are_invalid_though_the_first_never_released():
+    result = judge(merged(acquire(0, 1, 0, 5, held=8), *TWO_TURNS[3:]))
+    assert result.data["broken"] == {LOCK.two.name: 1}
+
+
 def test_late_write_that_the_guard_refuses_is_valid_and_counted():
     result = judge(merged(acquire(0, 1, 0, 5), *TWO_TURNS[3:], refused(12, 13, 0, 3)))
     assert (result.verdict, result.data["refused"]) == ("valid", 1)

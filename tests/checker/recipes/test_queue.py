@@ -94,6 +94,9 @@ def test_queues_that_lose_nothing_and_keep_order_are_valid(parts: list[Any]) -> 
         ([A, take(0.5, 5, 0, 0, 2), END], NOWHERE),  # by its zxid it was not there yet
         ([B, ends("put", 4, 5, 7, "info", 100), take(6, 7, 0, 0, 7), TOOK_B, END], NOWHERE),
         ([put(0, 1, 0, 9), put(2, 3, 1, 10), take(4, 5, 0, 0, 11), put(6, 7, 2, 10)], ORDER),
+        ([A, TOOK_A, put(6, 7, 1, 7), take(8, 9, 1, 1, 9), END], ORDER),  # a take's zxid again
+        ([A, B, TOOK_A, take(4.5, 7, 1, 1, 7), END], ORDER),  # two takes at one zxid
+        ([A, put(0.5, 3, 1, 3), TOOK_A, TOOK_B, END], ORDER),  # two puts
     ],
 )
 def test_queues_that_lose_or_give_twice_or_mix_up_are_invalid_and_named(
