@@ -15,7 +15,7 @@ from weaklink.checker.fewest import fewest
 from weaklink.checker.transactions.explanation import Explanation
 from weaklink.checker.transactions.judge import Verdict, judge, judge_all
 from weaklink.checker.transactions.level import KEYS, LEVELS, STRICT, Level, implied, level as named
-from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, observed
+from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, observed, sifted
 from weaklink.checker.transactions.parts import Parts, key_by_key, parts, starting
 from weaklink.checker.transactions.proof import Proof
 from weaklink.checker.violation import DRAWN, Violation, result_of, with_others
@@ -70,7 +70,7 @@ class Transactions:
     def check(self, history: History, budget: Budget) -> Result:
         """Valid, invalid with the reads or the cycles that rule the level out, or unknown."""
         try:
-            asked = replace(parts(history), is_lenient=bool(self._allowed))
+            asked = parts(history)
             if self._initial is None:
                 return self._judged(asked, budget)
             if asked.over_lists and (len(asked.elements) or asked.is_write.any()):
@@ -103,6 +103,7 @@ class Transactions:
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
     def _judged(self, asked: Parts, budget: Budget) -> Result:
+        asked, counts = sifted(asked, self._allowed)
         seen = observed(asked)
         untorn = _untorn(asked, seen.flaws)
         allowed = [flaw for flaw in seen.flaws if flaw.name in self._allowed]
@@ -123,7 +124,7 @@ class Transactions:
             cycles += of_keys
         verdict = worst(verdicts[level].verdict for level in self._levels)
         data = _counted(asked, seen) | _held(verdicts, self._levels)
-        if counts := Counter(flaw.name for flaw in allowed):
+        if counts := counts + Counter(flaw.name for flaw in allowed):
             data["allowed"] = dict(counts)
             data["statement"] += f" (allowed: {', '.join(f'{n:,} {k}' for k, n in counts.items())})"
         if verdict != INVALID:

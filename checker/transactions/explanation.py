@@ -7,7 +7,7 @@ VLDB 2020.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise, product
+from itertools import pairwise
 from math import inf
 from typing import Any
 
@@ -22,7 +22,6 @@ from weaklink.checker.transactions.proof import Proof, Step
 from weaklink.checker.violation import Rule, Violation, edge
 from weaklink.harness import wording
 from weaklink.harness.clock import show
-from weaklink.harness.op import FAIL, TYPES
 
 MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
 MOST_SHOWN = 6  # elements of a list, the newest
@@ -98,10 +97,10 @@ class Explanation:
         parts, read, other = self._parts, flaw.read, flaw.other
         reader, key = int(parts.txn[read]), int(parts.key[read])
         writer = int(parts.txn[other]) if other >= 0 else reader
-        value = _value(parts.told(read), *([flaw.at] if flaw.at >= 0 else []))
+        at = parts.judged(read)[flaw.at] if flaw.at >= 0 else -1
+        value = _value(parts.told(read), *([at] if at >= 0 else []))
         before = _value(parts.told(other)) if other >= 0 else ""
-        last = self._ends(read)[0 if flaw.name == "G1b" else -1]
-        element = _value(parts.told(read)[flaw.at] if flaw.at >= 0 else last)
+        element = _value(parts.told(read)[at] if at >= 0 else self._last(read))
         text = f"{self._name(reader)} read {self._key(key)} as {value}, "
         if parts.over_lists and flaw.name in WRITTEN:
             text += f"with {element}, "
@@ -262,28 +261,22 @@ class Explanation:
         first = parts.first[key] if parts.first else None
         wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
         reads = [i for i in parts.of(reader) if parts.key[i] == key and not parts.is_write[i]]
-        for end, read in product((0, -1), reads):
-            if name_of(element := self._ends(read)[end]) in wrote:
+        for read in reads:
+            if name_of(element := self._last(read)) in wrote:
                 return _value(parts.told(read)), _value(element)
         raise AssertionError("no such read")
 
-    def _ends(self, read: int) -> list[Any]:
-        """The value that was read of a register. Of a list, the last element that another
-        transaction committed, and the last one of `_others`; None where there is none."""
+    def _last(self, read: int) -> Any:
+        """The value that was read of a register. Of a list the last of `_others`, or None."""
         parts = self._parts
-        if not parts.over_lists:
-            return [parts.told(read)]
-        counts = (parts.outcome[parts.txn] != TYPES.index(FAIL)) & (parts.txn != parts.txn[read])
-        writes = np.flatnonzero(counts & parts.is_write & (parts.key == parts.key[read]))
-        done = {name_of(parts.told(i)) for i in writes.tolist()}
-        line = [*reversed(self._others(read)), None]
-        return [next((one for one in line if name_of(one) in done), None), line[0]]
+        return [None, *self._others(read)][-1] if parts.over_lists else parts.told(read)
 
     def _others(self, read: int) -> Sequence[Any]:
-        """A list without what its reader had appended itself."""
+        """What is judged of a list, without what its reader had appended itself."""
         parts = self._parts
         own = set(map(name_of, self._wrote(parts.txn[read], parts.key[read], read)))
-        return [element for element in parts.told(read) or () if name_of(element) not in own]
+        told = parts.told(read)
+        return [told[at] for at in parts.judged(read) if name_of(told[at]) not in own]
 
     def _wrote(self, txn: int, key: int, before: float = inf) -> list[Any]:
         """The values that a transaction wrote to a key, `before` some part."""

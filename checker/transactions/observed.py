@@ -11,14 +11,16 @@ what it read is not known. Otherwise it is left out, which never hurts: without 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit
+from weaklink.checker.calls import Unfit, grouped
 from weaklink.checker.transactions.level import ATOMIC, COMMITTED, UNCOMMITTED, VIEW
 from weaklink.checker.transactions.parts import Column, Parts, places
 from weaklink.checker.transactions.precedence import Versions
@@ -40,6 +42,7 @@ BREAKS = {
     "internal": VIEW,
     "unrepeatable": ATOMIC,
 }
+STRAY = frozenset({"phantom", "G1a", "future-read"})  # elements that do not belong in a list
 
 
 class Flaw(Struct, frozen=True):
@@ -116,6 +119,27 @@ def observed(parts: Parts) -> Observed:
         return _Reader(parts).observed()
 
 
+def sifted(parts: Parts, allowed: Collection[str]) -> tuple[Parts, Counter[str]]:
+    """Leave the allowed STRAY elements out of all lists, and count the reads that had each kind. An
+    element stays if its list has it twice, which is another anomaly. Raises Unfit."""
+    if not parts.over_lists or STRAY.isdisjoint(allowed):
+        return parts, Counter()
+    reader = _Reader(parts)
+    reads, values, at = reader.elements(np.flatnonzero(parts.is_read), parts.size)
+    writes = reader.writes(reads, values, at)
+    is_future = (writes > reads) & (parts.txn[writes] == parts.txn[reads])
+    reader.flag("future-read", is_future, reads, writes, at)
+    first = np.searchsorted(reads, np.arange(len(parts.txn))).tolist()
+    strays = (flaw for flaw in reader.flaws if flaw.name in allowed)
+    alike = grouped(strays, lambda flaw: (flaw.read, values[first[flaw.read] + flaw.at]))
+    flaws = [flaw for flaw, *again in alike.values() if not again]
+    kept = np.delete(np.arange(len(reads)), [first[flaw.read] + flaw.at for flaw in flaws])
+    size = np.bincount(reads[kept], minlength=len(parts.txn))
+    value = np.where(parts.is_write, parts.value, np.cumsum(size) - size)
+    counts = Counter(name for name, _ in grouped(flaws, lambda flaw: (flaw.name, flaw.read)))
+    return replace(parts, value=value, size=size, elements=values[kept], kept=at[kept]), counts
+
+
 class _Reader:
     """Looks up who wrote what was read. Reads and writes are places among all parts. A version is a
     number, made of a key and a value."""
@@ -155,21 +179,21 @@ class _Reader:
     def _rows(self, reads: Column, values: Column) -> tuple[Column, Column, Column]:
         """Reader, key and writer of those reads whose values are of others, or the first ones."""
         txn = self.parts.txn
-        writes = self._writes(reads, values)
+        writes = self.writes(reads, values, is_told=values != 0)
         is_own = (writes >= 0) & (txn[writes] == txn[reads])
         for i in np.flatnonzero(is_own).tolist():
             if values[i] not in self._earlier(reads[i]):
                 self.flaws.append(Flaw("future-read", int(reads[i]), other=int(writes[i])))
         is_other = (writes >= 0) & ~is_own
-        self._flaws("G1b", is_other & (self.after[writes] >= 0), reads, writes)
+        self.flag("G1b", is_other & (self.after[writes] >= 0), reads, writes)
         self.happened[txn[writes[is_other]]] = True
         is_row = is_other | (values == 0)
         reads, writer = reads[is_row], np.where(is_other, txn[writes], NOBODY)[is_row]
         _, first, group = np.unique(self.pair[reads], return_index=True, return_inverse=True)
-        self._flaws("unrepeatable", writer != writer[first[group]], reads, reads[first[group]])
+        self.flag("unrepeatable", writer != writer[first[group]], reads, reads[first[group]])
         return txn[reads], self.parts.key[reads], writer
 
-    def _writes(self, reads: Column, values: Column, at: Any = -1, is_told: Any = True) -> Column:
+    def writes(self, reads: Column, values: Column, at: Any = -1, is_told: Any = True) -> Column:
         """The writes of values that were read, unless they failed; else -1. That is a flaw where it
         `is_told`. Raises Unfit where it may have been one of several writes."""
         parts = self.parts
@@ -178,8 +202,8 @@ class _Reader:
         is_vague = np.isin(versions, self.vague) | ((values == 0) & (writes >= 0))
         if is_vague.any():
             raise self._unfit(int(reads[is_vague.argmax()]))
-        is_odd, failed = (writes < 0) & (values != 0) & is_told, self.failed[versions]
-        self._flaws(np.where(failed < 0, "phantom", "G1a"), is_odd, reads, failed, at)
+        is_odd, failed = (writes < 0) & is_told, self.failed[versions]
+        self.flag(np.where(failed < 0, "phantom", "G1a"), is_odd, reads, failed, at)
         return writes
 
     def _unfit(self, read: int) -> Unfit:
@@ -195,7 +219,7 @@ class _Reader:
             why = "null: the first value, or one that was written"
         return Unfit(f"this one read {why}", int(parts.done[parts.txn[read]]))
 
-    def _flaws(self, name: Any, where: Column, read: Column, other: Column, at: Any = -1) -> None:
+    def flag(self, name: Any, where: Column, read: Column, other: Column, at: Any = -1) -> None:
         """Add the flaws of some rows."""
         columns = np.broadcast_arrays(name, read, at, other)
         self.flaws += map(Flaw, *(column[where].tolist() for column in columns))
@@ -211,7 +235,7 @@ class _Reader:
         """The reads and their values, but for reads of the transaction's own last write."""
         own, value = self.before[reads], self.parts.value
         is_other = (own < 0) | (value[own] != value[reads])
-        self._flaws("internal", is_other & (own >= 0), reads, own)
+        self.flag("internal", is_other & (own >= 0), reads, own)
         return reads[is_other], value[reads[is_other]]
 
     def _lists(self, reads: Column) -> tuple[Column, Column]:
@@ -220,28 +244,16 @@ class _Reader:
         for read in reads[(self.before[reads] >= 0) | (self.after[reads] >= 0)].tolist():
             size[read] = self._of_others(read)
         mixed, reads = reads[size[reads] < 0], reads[size[reads] >= 0]
-        # Where anomalies are allowed, a list counts up to the last element that another committed.
-        # If it goes on after that, it comes twice: with that element, and with its very last.
-        cut, left = size.copy(), reads
-        while parts.is_lenient and len(left := left[self._last(left, cut)[1]]):
-            cut[left] -= 1
-        odd = np.flatnonzero(cut[reads] < size[reads])
-        order = reads[np.lexsort((cut[reads], parts.key[reads]))]
-        elements, whole = parts.elements.data, dict.fromkeys(reads[odd].tolist(), False)
+        order = reads[np.lexsort((size[reads], parts.key[reads]))]
+        elements, whole = parts.elements.data, dict[int, bool]()
         for some in np.split(order, np.flatnonzero(np.diff(parts.key[order])) + 1):
-            rows = zip(some.tolist(), parts.value[some].tolist(), cut[some].tolist(), strict=True)
+            rows = zip(some.tolist(), parts.value[some].tolist(), size[some].tolist(), strict=True)
             whole |= self._compare({read: elements[i : i + n] for read, i, n in rows})
         self._whole(whole, size)
-        self._writes(*self._elements(mixed, parts.size))  # they may still show a phantom
-        last, sound = self._last(reads, size)[0], self._last(reads[odd], cut)[0]
-        return np.insert(reads, odd, reads[odd]), np.insert(last, odd, sound)
-
-    def _last(self, reads: Column, size: Column) -> tuple[Column, Column]:
-        """The last of so many elements of each list, and whether nobody else committed that."""
-        parts, size, last = self.parts, size[reads], np.zeros(len(reads), np.int64)
+        self.writes(*self.elements(mixed, parts.size))  # they may still show a phantom
+        size, last = size[reads], np.zeros(len(reads), np.int64)
         last[size > 0] = parts.elements[(parts.value[reads] + size - 1)[size > 0]]
-        writes = self.done[parts.key[reads] * parts.values + last]
-        return last, (size > 0) & ((writes < 0) | (parts.txn[writes] == parts.txn[reads]))
+        return reads, last
 
     def _of_others(self, read: int) -> int:
         """How many elements of a list others had appended; -1 if some follow the reader's own."""
@@ -277,19 +289,25 @@ class _Reader:
     def _whole(self, is_line: Mapping[int, bool], size: Column) -> None:
         """Look at all elements of these reads, and keep the order of writers that they tell."""
         txn = self.parts.txn
-        reads, values, at = self._elements(np.array(sorted(is_line), np.int64), size)
-        writes = self._writes(reads, values, at, at < size[reads] - 1)  # `_rows` tells of the last
+        reads, values, at = self.elements(np.array(sorted(is_line), np.int64), size)
+        # `_rows` tells of the last element, but takes null for an empty list
+        writes = self.writes(reads, values, at, (at < size[reads] - 1) | (values == 0))
         reads, writes, at = reads[writes >= 0], writes[writes >= 0], at[writes >= 0]
         self.happened[txn[writes]] = True
-        # what a transaction appended to a key is there in order, and none without those before it
-        previous = self.before[writes]
-        earlier = Table(reads * len(txn) + writes, at)[reads * len(txn) + previous]
+        # What a transaction appended to a key is there in order, and none without those before it.
+        # Where another's append follows, all of it is there.
+        place = Table(reads * len(txn) + writes, at)
+        previous, following = self.before[writes], self.after[writes]
+        earlier, later = (place[reads * len(txn) + other] for other in (previous, following))
         is_partial = (previous >= 0) & ((earlier < 0) | (earlier > at))
-        self._flaws("partial-append", is_partial, reads, previous, at)
+        self.flag("partial-append", is_partial, reads, previous, at)
+        is_followed = (np.diff(reads, append=-1) == 0) & (txn[np.roll(writes, -1)] != txn[writes])
+        is_cut = is_followed & (following >= 0) & (later < 0) & (txn[writes] != txn[reads])
+        self.flag("G1b", is_cut, reads, writes, at)
         rows = np.isin(reads, [read for read in is_line if is_line[read]])
         self.lines = self.parts.key[reads[rows]], txn[writes[rows]]
 
-    def _elements(self, reads: Column, size: Column) -> tuple[Column, Column, Column]:
+    def elements(self, reads: Column, size: Column) -> tuple[Column, Column, Column]:
         """A row for each element of these lists: the read, the element, and its place."""
         reads = np.repeat(reads, size[reads])
         at = places(reads)

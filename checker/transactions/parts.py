@@ -47,8 +47,8 @@ class Parts(Struct, frozen=True):
     its key (one of `names`), whether it is a write, and the number of its value, below `values`, 0
     being null. Where keys hold lists (`over_lists`) a read has the place of its first element among
     all `elements`, which are such numbers, and how many it has (`size`). `first` has what each key
-    holds at first, where that is not null: then number 0 stands for it. If `is_lenient`, a list is
-    also judged without the elements at its end that nobody else committed.
+    holds at first, where that is not null: then number 0 stands for it. Where some elements are not
+    judged, `kept` has the place of each of `elements` in its list as that was read.
     """
 
     history: History
@@ -70,7 +70,7 @@ class Parts(Struct, frozen=True):
     names: Sequence[Any]
     over_lists: bool
     first: Sequence[Any] = ()
-    is_lenient: bool = False
+    kept: Column | None = None
 
     def __len__(self) -> int:
         return len(self.at)
@@ -89,6 +89,11 @@ class Parts(Struct, frozen=True):
         txn = self.txn[part]
         lines = self.done if TYPES[self.outcome[txn]] == OK else self.at
         return self.history.ops[int(lines[txn])].value[self.place[part]][2]
+
+    def judged(self, read: int) -> Sequence[int]:
+        """The places of the elements that are judged, in a list as it was read."""
+        size = self.size[read]
+        return range(size) if self.kept is None else self.kept[self.value[read] :][:size].tolist()
 
     def without(self, reads: Sequence[int]) -> Parts:
         """The same, but these reads are not judged."""

@@ -4,6 +4,7 @@ databases that are weak in known ways."""
 from __future__ import annotations
 
 from collections import Counter
+from itertools import permutations
 from random import Random
 from typing import Any
 
@@ -13,6 +14,7 @@ import pytest
 from by_edge import ProvenLists
 from database import Profile
 from every_level import transactions
+from txn_history import t, txns
 
 from tests.seeds import Seeds
 from weaklink import Transactions
@@ -124,6 +126,20 @@ def test_small_histories_at_random_agree_with_every_order_tried(seeds: Seeds) ->
     assert strongest["strict serializable"] > few, strongest
     assert min(strongest["none"], strongest["strong read uncommitted"]) > few, strongest
     assert len(strongest) > 5, strongest
+
+
+@pytest.mark.parametrize("length", range(5))
+def test_every_list_of_two_writers_agrees_with_every_order_tried(length: int) -> None:
+    """Among them is [1, 3, 4], which has lost the 2 in its middle."""
+    for seen in permutations("1234", length):
+        agrees(txns(t(0, 1, 4, "ax1 ax2"), t(1, 2, 3, "ax3 ax4"), t(2, 2, 6, f"rx{''.join(seen)}")))
+
+
+@pytest.mark.parametrize("seen", [[None], [None, 1], [1, None]])
+def test_null_in_a_list_is_an_element_that_nobody_appended(seen: list[Any]) -> None:
+    call, answer = t(1, 2, 3, "rx")
+    result = judged(txns(t(0, 1, 4, "ax1"), [call, (*answer[:4], [["r", "x", seen]])]))
+    assert result.data["names"] == {"phantom": 1}
 
 
 def test_a_correct_database_is_never_accused(seeds: Seeds) -> None:

@@ -8,11 +8,13 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import database
 import pytest
-from every_level import Transaction, drawn, history, holds
+from every_level import Transaction, drawn, history, holds, transactions
 from msgspec.structs import replace
 from txn_history import t, txns
 
+from tests.seeds import Seeds
 from weaklink.checker.budget import Unlimited
 from weaklink.checker.transactions import Transactions
 from weaklink.checker.transactions.level import level
@@ -132,6 +134,70 @@ def test_an_element_that_is_allowed_makes_no_second_order(allow: str, odd: str) 
     lists = txns(*before, t(0, 6, 7, "ax2"), t(2, 8, 9, "rx12"))
     assert Transactions(allow=allow).check(lists, Unlimited()).verdict == "valid"
     assert allow in Transactions(allow="internal").check(lists, Unlimited()).data["names"]
+
+
+STRAYS = [("phantom", "9", ""), ("G1a", "7", ""), ("future-read", "6", "ax6")]
+BEFORE = t(0, 1, 2, "ax1"), t(1, 1, 9, "ax7", "fail"), t(0, 3, 4, "ax2"), t(3, 5, 6, "rx12")
+
+
+@pytest.mark.parametrize(("allow", "odd", "then"), STRAYS)
+@pytest.mark.parametrize(
+    ("text", "verdict"),
+    [
+        ("rx?12", "valid"),
+        ("rx1?2", "valid"),
+        ("ax5 rx125?", "valid"),
+        ("rx?1", "invalid"),
+        ("rx2?1", "invalid"),
+        ("rx?122", "invalid"),
+        ("ax5 rx1?2", "invalid"),
+    ],
+)
+def test_a_list_is_judged_as_if_an_allowed_element_were_not_there(
+    allow: str, odd: str, then: str, text: str, verdict: str
+) -> None:
+    lists, without = (
+        txns(*BEFORE, t(2, 7, 8, f"{text.replace('?', x)} {then}")) for x in (odd, "")
+    )
+    result = Transactions(allow=allow).check(lists, Unlimited())
+    assert (result.verdict, result.data["allowed"]) == (verdict, {allow: 1})
+    assert result.data["names"] == Transactions().check(without, Unlimited()).data["names"]
+
+
+@pytest.mark.parametrize(("allow", "odd", "then"), STRAYS)
+def test_an_allowed_element_may_not_be_there_twice(allow: str, odd: str, then: str) -> None:
+    lists = txns(*BEFORE, t(2, 7, 8, f"rx12{odd}{odd} {then}"))
+    assert "duplicate-elements" in Transactions(allow=allow).check(lists, Unlimited()).data["names"]
+
+
+@pytest.mark.parametrize("seen", ["1297", "7912"])
+def test_the_element_that_is_not_allowed_is_named_in_the_list_as_it_was_read(seen: str) -> None:
+    lists = txns(*BEFORE[:-1], t(2, 7, 8, f"rx{seen}"))
+    result = Transactions(allow="G1a").check(lists, Unlimited())
+    assert f"as [{', '.join(seen)}], with 9, which nobody wrote" in str(result.cause)
+
+
+@pytest.mark.parametrize("make", database.STORES, ids=lambda make: make.__name__)
+def test_allowed_elements_anywhere_change_no_verdict(
+    make: type[database.Store], seeds: Seeds
+) -> None:
+    judge = Transactions("si,linearizable-keys", allow="phantom,G1a,future-read")
+    for seed in seeds(6):
+        rng, some = Random(seed), transactions(database.history(make, seed, 15))
+        failed = [part for x in some if x.outcome == "fail" for part in x.parts]
+        lists = {}
+        for i, x in enumerate(some):
+            for j, (f, key, seen) in enumerate(x.parts):
+                if f != "r" or x.outcome != "ok":
+                    continue
+                told = lists[i, j] = list(seen or ())
+                for g, k, stray in [("append", key, -1), *failed, *x.parts[j:]]:
+                    if (g, k) == ("append", key) and stray not in told and rng.random() < 0.5:
+                        told.insert(rng.randint(0, len(told)), stray)
+        plain, mixed = (judge.check(history(x), Unlimited()) for x in (some, _with(some, lists)))
+        assert (mixed.data["models"], mixed.data["names"]) == (
+            plain.data["models"], plain.data["names"],
+        )  # fmt: skip
 
 
 def test_two_orders_that_one_transaction_read_are_told_with_its_name() -> None:
