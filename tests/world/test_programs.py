@@ -9,7 +9,8 @@ import subprocess
 import sys
 import time
 import venv
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -19,7 +20,7 @@ import yaml
 
 from tests.live.left import left_after, processes
 from weaklink.harness.clock import SECOND
-from weaklink.harness.world.machine import Process
+from weaklink.harness.world.machine import Item, Process
 from weaklink.harness.world.world import World
 
 KINDS: dict[str, Any] = yaml.safe_load(Path(__file__).with_name("programs.yaml").read_text())
@@ -31,8 +32,21 @@ CERTIFICATE = (
 )
 
 
-def once(kind: Mapping[str, Any], python: str, folder: Path) -> tuple[str, str]:
-    """Run it: its fingerprint, and what its client said."""
+class Recorded(World):
+    """A world that keeps what its fingerprint is made of."""
+
+    def __init__(self, hosts: Sequence[str]) -> None:
+        super().__init__(1, hosts)
+        self.told: list[str] = []
+
+    def give(self, process: Process, items: Sequence[Item]) -> None:
+        if not (items and isinstance(items[0], dict)):  # its settings name folders
+            self.told.append(f"at {self.now} ns {process.name} ({process.number}) is told {items}")
+        super().give(process, items)
+
+
+def once(kind: Mapping[str, Any], python: str, folder: Path) -> list[str]:
+    """Run it: what its processes were told, then its fingerprint, then what its client said."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     for name, text in kind["files"].items():
@@ -41,7 +55,7 @@ def once(kind: Mapping[str, Any], python: str, folder: Path) -> tuple[str, str]:
         shutil.copy(folder.parent / "certificate.pem", folder)
     hosts, programs = list(kind["run"]), list(kind["run"].values())
     environment = {"PATH": f"{Path(python).parent}:{os.environ['PATH']}"}
-    world = World(1, hosts)
+    world = Recorded(hosts)
     started: list[Process] = []
 
     def start(host: str, command: str) -> None:
@@ -61,7 +75,7 @@ def once(kind: Mapping[str, Any], python: str, folder: Path) -> tuple[str, str]:
         world.run()
     finally:
         world.close()
-    return world.fingerprint(), (folder / f"{hosts[-1]}.log").read_text()
+    return [*world.told, world.fingerprint(), (folder / f"{hosts[-1]}.log").read_text()]
 
 
 def alike(name: str, python: str, folder: Path, times: int) -> None:
@@ -70,10 +84,12 @@ def alike(name: str, python: str, folder: Path, times: int) -> None:
         subprocess.run(CERTIFICATE.split(), cwd=folder, check=True, capture_output=True)
         with open(folder / "certificate.pem", "a") as both:
             both.write((folder / "public.pem").read_text())
-    runs = [once(KINDS[name], python, folder / "run") for _ in range(times)]
-    said = runs[0][1]
-    assert said.splitlines()[-1].startswith("OK"), said
-    assert set(runs) == {runs[0]}
+    first = once(KINDS[name], python, folder / "run")
+    assert first[-1].splitlines()[-1].startswith("OK"), first[-1]
+    for number in range(2, times + 1):
+        later = once(KINDS[name], python, folder / "run")
+        for turn, (one, other) in enumerate(zip_longest(first, later), 1):
+            assert one == other, f"runs 1 and {number} first differ in turn {turn}:\n{one}\n{other}"
 
 
 @pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if "install" not in kind])
