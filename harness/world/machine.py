@@ -211,10 +211,10 @@ class Process:
         return said
 
     def forget(self) -> None:
-        """Another program takes the place of who came in, and comes in itself."""
-        assert self._line is not None
+        """Let go of who came in. It has ended, or another program takes its place."""
         os.close(self._handle)
-        self._line.close()
+        if self._line is not None:  # a database has none
+            self._line.close()
         self._handle, self._line = -1, None
 
     def leave(self, *, ends: bool = False) -> None:
@@ -224,11 +224,7 @@ class Process:
                 with suppress(ProcessLookupError):
                     signal.pidfd_send_signal(self._handle, signal.SIGKILL)
                 _ends(self._handle, None)
-            os.close(self._handle)
-            self._handle = -1
-        if self._line is not None:  # not before: it would take that for the end of the world
-            self._line.close()
-            self._line = None
+            self.forget()  # not before: it would take that for the end of the world
 
     def bury(self) -> None:
         """Kill it, and wait until all that it held is free."""

@@ -48,7 +48,20 @@ long (*weaklink_call)(int what, int fd, const void *data, long size, long more);
 /* Threads that Python has started take turns in the world. Those of C code's own do not: they run in
  * real time, and may not speak to the world. */
 static __thread int is_ours;
-void weaklink_join(void) { is_ours = 1; }
+int64_t weaklink_ending; /* the number of a thread that has had its last turn */
+
+/* A thread gives way. What it does on the way to its gate overlaps with the next one's turn, so its
+ * readings of the clock do not count. */
+void weaklink_leave(void) { is_ours = 0; }
+
+/* It is this thread's turn. One that ends is waited for: it still frees memory, and its stack, whose
+ * address is the next new thread's ident. The first thread of a process stays until all have ended. */
+void weaklink_join(void) {
+    int ending = __atomic_exchange_n(&weaklink_ending, 0, __ATOMIC_SEQ_CST);
+    while (ending && ending != getpid() && !syscall(SYS_tgkill, getpid(), ending, 0))
+        syscall(SYS_nanosleep, &(struct timespec){0, 1000}, NULL);
+    is_ours = 1;
+}
 
 static __thread int is_asking;
 static char asks[1 << 22]; /* which threads do so now, by number: there are no more */
@@ -232,7 +245,7 @@ int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct t
     /* Which clock it goes by is the condition's secret; but wall clocks show more than 30 years. */
     clockid_t id = until->tv_sec > 1000000000 ? CLOCK_REALTIME : CLOCK_MONOTONIC;
     struct timespec at = truly(id, until);
-    reads--;
+    reads -= is_ours;
     if (!real) real = next("pthread_cond_timedwait");
     return real(c, m, &at);
 }

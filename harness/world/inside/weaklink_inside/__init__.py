@@ -28,7 +28,7 @@ from weaklink_inside import floor, processes, semaphores, modules  # noqa: E402,
 _OURS = {name for name in sys.modules if name.startswith(__name__)}
 
 
-class _Builtin(functools.partial):
+class Builtin(functools.partial):
     """A function that does not become a method in a class, as those in C do not."""
 
     def __get__(self, *_):
@@ -39,7 +39,7 @@ faulthandler.register(signal.SIGSYS, sys.__stderr__ or 2, all_threads=False, cha
 for _module in (builtins, io, os, time, select, signal, _socket, _thread):
     for _name, _value in vars(_module).items():
         if getattr(_value, "__module__", "") in _OURS and isinstance(_value, types.FunctionType):
-            setattr(_module, _name, _Builtin(_value))
+            setattr(_module, _name, Builtin(_value))
 
 for _name in _early:  # they hold what was replaced since
     importlib.reload(sys.modules[_name])

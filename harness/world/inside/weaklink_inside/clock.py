@@ -23,10 +23,11 @@ OFFSET, DELTA, PERIOD, READS, OFF = range(5)  # words of the control file
 
 floor = ctypes.PyDLL(None)
 has_floor = hasattr(floor, "weaklink_now")
-join = floor.weaklink_join if has_floor else lambda: None  # for each thread that takes turns
-_now, _wall, _turn = (
+leave = floor.weaklink_leave if has_floor else lambda: None
+join = ctypes.CDLL(None).weaklink_join if has_floor else leave  # waits without the interpreter lock
+_now, _wall, _turn, ending = (
     ctypes.c_int64.in_dll(floor, "weaklink_" + name) if has_floor else ctypes.c_int64()
-    for name in ("now", "wall", "turn")
+    for name in ("now", "wall", "turn", "ending")
 )
 system = random.Random()  # all chance that a program would have from the system
 _obeyed = []  # control files, which must stay where they are

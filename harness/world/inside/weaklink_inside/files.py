@@ -46,14 +46,14 @@ def begin():
         line.note("what it writes outside {data} stays after the run")
 
 
-def state(fd):
-    """What can be done with a descriptor now, in poll's bits."""
+def state(fd, patience_ms=0):
+    """What can be done with a descriptor now, or within so much real time, in poll's bits."""
     socket = sockets.by_fd.get(fd)
     if socket is None:
         if fd not in _polls:
             _polls[fd] = _Poll()
             _polls[fd].register(fd, IN | OUT)
-        found = _polls[fd].poll(0)
+        found = _polls[fd].poll(patience_ms)
         bits = found[0][1] if found else 0
         if fd in direct and not bits & (IN | HUP) and fd not in _silent:
             _hoped.add(fd)

@@ -8,11 +8,13 @@ import _posixsubprocess
 import ast
 import atexit
 import errno
+import fcntl
 import os
 import resource
 import signal
 import site
 import time
+from contextlib import suppress
 
 from weaklink_inside import clock, files, floor, line, signals, sockets, threads
 
@@ -24,6 +26,8 @@ INSIDE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
 SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # of words, to a shell
 ASKED = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")  # by Python's own modules
+ANSWER, PIPE_SIZE = 1 << 20, 1031  # bytes that these may say at once, and F_SETPIPE_SZ
+PATIENCE_MS = 30_000  # for one of these to end
 OURS = (line.VARIABLE, INHERITED, PRELOADED)  # variables that children who are real do not get
 
 _environment = {}  # these, as they were given
@@ -131,14 +135,18 @@ def _script(path):
     return head + [one for one in (first, *rest) if not one.strip().startswith(b"#")]
 
 
-def _started_real(pid, path):
-    """Take note of a child that is not simulated. Time goes on once it has ended, or rests."""
-    program = os.path.basename(os.fsdecode(path))
-    _real_children[pid] = program, _pidfd_open(pid)
-    files.direct.add(_real_children[pid][1])
-    files.state(_real_children[pid][1])
-    if program not in ASKED:
+def _started_real(pid, path, pipe_in=-1, pipe_out=-1):
+    """Take note of a child that is not simulated. Time goes on once it has ended, or rests. One
+    that Python asks ends before anything else happens, so that its speed cannot change the run."""
+    program, over = _real_children[pid] = os.path.basename(os.fsdecode(path)), _pidfd_open(pid)
+    files.direct.add(over)
+    if program in ASKED and pipe_in < 0:
+        with suppress(OSError):  # there is no such pipe
+            fcntl.fcntl(pipe_out, PIPE_SIZE, ANSWER)
+        files.state(over, PATIENCE_MS)
+    else:
         line.note(f"its child {program} is not simulated")
+        files.state(over)
 
 
 def _check_options(words):
@@ -159,7 +167,7 @@ def _forked_exec(*args):
     if not _runs_python(words, [os.fsencode(path) for path in args[1]]):
         files.direct.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
         child = _fork_exec(*args)
-        _started_real(child, words[0])
+        _started_real(child, words[0], args[7], args[8])
         return child
     _check_options(words)
     number = line.ask("fork")

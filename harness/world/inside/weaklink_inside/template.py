@@ -24,7 +24,7 @@ import site
 from importlib import _bootstrap, machinery
 
 import weaklink_inside
-from weaklink_inside import clock, files, line, modules, processes, threads
+from weaklink_inside import Builtin, clock, files, line, modules, processes, threads
 
 APPEND = os.O_WRONLY | os.O_APPEND | os.O_CREAT
 ROUNDS = 3  # of leaving out what is particular, before nothing is imported
@@ -87,7 +87,7 @@ class Watch:
             return not isinstance(path, int) and not os.path.isabs(path)
 
         def tells_the_host():
-            return sys._getframe(3).f_globals["__name__"] not in TELLS_THE_SYSTEM
+            return sys._getframe(2).f_globals["__name__"] not in TELLS_THE_SYSTEM
 
         for name in ("getcwd", "getcwdb", "getpid", "getppid"):
             self._watch(os, name)
@@ -125,7 +125,7 @@ class Watch:
             self._looks.value += bool(counts(*args, **kwargs))
             return function(*args, **kwargs)
 
-        self._replace(owner, name, watched if isinstance(owner, type) else Function(watched))
+        self._replace(owner, name, watched if isinstance(owner, type) else Builtin(watched))
         for those in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
             if function in those:  # which shutil asks when it is imported
                 those.add(getattr(owner, name))
@@ -179,16 +179,6 @@ class Watch:
             os.fstat(1).st_size,
             *(len(os.listdir(f"/proc/self/{what}")) for what in ("fd", "task")),
         )
-
-
-class Function:
-    """A function that does not become a method in a class, as those in C do not."""
-
-    def __init__(self, function):
-        self._function = function
-
-    def __call__(self, *args, **kwargs):
-        return self._function(*args, **kwargs)
 
 
 class Arguments(list):

@@ -12,6 +12,7 @@ import sys
 from weaklink_inside import clock, line
 
 _Gate, _start_real, get_ident = _thread.allocate_lock, _thread.start_new_thread, _thread.get_ident
+_real_number = _thread.get_native_id
 SPINS = 100  # looks in vain, before time passes
 MANY = 10_000  # locks taken in a turn: who does that may wait for a variable to change
 LONGEST = 10_000_000  # ns that pass at a time for who does so
@@ -71,8 +72,7 @@ def wait(ready=None, until=None):
         if ready is not None and (found := ready()):
             return found
         me.ready, me.until, me.has_looked = ready, until, True
-        if _give_way():
-            me.gate.acquire()
+        _give_way(me)
         if traced:
             traced()
         found = me.found
@@ -111,8 +111,7 @@ def _step():
     me = current
     if held := line.ask("thread", me.number, _place(frame)):
         me.is_held, me.until = True, clock.now() + held
-        if _give_way():
-            me.gate.acquire()
+        _give_way(me)
         me.is_held, me.until = False, None
 
 
@@ -151,9 +150,9 @@ def leap():
     wait(None, _leap[0])
 
 
-def _give_way():
-    """Let a thread go on that can. Where none can, the world goes on. Whether it is another thread:
-    then the caller has to wait at its gate, even if its turn has come again by then."""
+def _give_way(me):
+    """Let a thread go on that can. Where none can, the world goes on. Returns once it is the turn
+    of `me` again, which is None for a thread that ends."""
     global current, _switches
     while True:
         able = [thread for thread in threads if thread.can_go_on()]
@@ -165,12 +164,19 @@ def _give_way():
     if len(able) > 1:  # ordinarily it is the turn of who has waited longest
         able.sort(key=lambda thread: thread.since)
         place = line.choose("next", len(able)) % len(able)
-    before, current = current, able[place]
+    current = able[place]
     current.since = _switches = _switches + 1
-    if current is not before:
+    if current is not me:
         current.gate.release()
-        return True
-    return False
+        if me is not None:
+            _pass(me.gate)
+
+
+def _pass(gate):
+    """Wait until another thread opens this gate."""
+    clock.leave()
+    gate.acquire()
+    clock.join()
 
 
 def stand(until):
@@ -205,10 +211,8 @@ def start(function, args, kwargs=None, **_):
     is_there.acquire()
 
     def body():
-        clock.join()
-        begin = thread.gate.acquire
         is_there.release()
-        begin()
+        _pass(thread.gate)
         try:
             function(*args, **(kwargs or {}))
         except SystemExit:
@@ -219,10 +223,11 @@ def start(function, args, kwargs=None, **_):
             for sentinel in _sentinels.pop(get_ident(), ()):
                 sentinel.held = False
             threads.remove(thread)
-            _give_way()
+            clock.ending.value = _real_number()
+            _give_way(None)
 
     ident = _start_real(body, ())
-    is_there.acquire()  # else both take memory at once, and addresses (id, sets) differ by chance
+    _pass(is_there)  # else both take memory at once, and addresses (id, sets) differ by chance
     return ident
 
 
