@@ -776,7 +776,7 @@ def _checkers(
     fs = tuple(sorted(load.asks or load.needs))
     judges = load.checkers
     if any(fault.name == "restore" for fault in plan.nemesis):
-        ends = load.final is not None
+        ends = load.final is not None and not load.listable
         judges = {name: Branched(judge, at_the_end=ends) for name, judge in judges.items()}
     checkers: dict[str, Checker] = {
         name: Required(judge, plan.require, fs, nodes) for name, judge in judges.items()

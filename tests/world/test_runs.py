@@ -41,6 +41,10 @@ import threading
 while True:
     threading.Thread(target=serve, args=[server.accept()[0].makefile("rw")]).start()
 """
+COPIES = {
+    "backup": ["cp", "{data}/value", "{backup}"],
+    "restore": ["cp", "{backup}", "{data}/value"],
+}
 
 
 @pytest.fixture(autouse=True)
@@ -99,20 +103,24 @@ def test_a_node_that_serves_nobody_after_a_kill_fails_the_run() -> None:
 
 
 def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> None:
-    copies = {
-        "backup": ["cp", "{data}/value", "{backup}"],
-        "restore": ["cp", "{backup}", "{data}/value"],
-    }
     asks = "import socket, time; time.sleep(50); port = int('{n1}'.split(':')[2])"
     asks += "; socket.create_connection(('localhost', port)); exit(time.strftime('%F'))"
     faults = [
         {"fault": "restore", "at": "500ms", "for": "500ms"},
         {"fault": "run", "command": [sys.executable, "-c", asks], "at": "1900ms"},
     ]
-    came = run(store(system=copies, nemesis=faults, options={"date": "2031-05-06"}, rate=4))
+    came = run(store(system=COPIES, nemesis=faults, options={"date": "2031-05-06"}, rate=4))
     assert came.results["faults"].data["restore"]["restored"] == 1
     assert "ended with code 1: 2031-05-06" in str(came.results["nodes"].cause)
     assert came.results["linearizable"].verdict != "invalid"
+
+
+def test_what_goes_wrong_between_a_backup_and_its_restore_fails_the_run() -> None:
+    garbles = "100_001 < time.monotonic() < 100_001.5 and open(file, 'w').write('999999')"
+    restore = {"fault": "restore", "at": "500ms", "for": "1500ms"}
+    for each, verdict in (("", "valid"), (garbles, "invalid")):
+        came = run(store(each=each, system=COPIES, nemesis=restore, time_limit="3s"))
+        assert came.results["linearizable"].verdict == verdict
 
 
 def test_a_lie_is_told_to_the_clients_of_a_simulated_program() -> None:
