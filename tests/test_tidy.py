@@ -181,6 +181,14 @@ def test_systems_know_nothing_of_one_another_but_of_what_they_stand_on() -> None
                 assert files is None or path.name in files, f"{path} imports {name}"
 
 
+def test_what_the_python_of_conda_lacks_is_not_relied_on() -> None:
+    lacking = re.compile(r"\b(?:os|signal)\.(pidfd_\w+|memfd_create|copy_file_range)\b")
+    for path in FILES:
+        text = path.read_text()
+        for name in lacking.findall(text):
+            assert f'hasattr(os, "{name}")' in text, f"{path}: see harness/live/hosts/linux.py"
+
+
 def test_every_module_says_what_it_is() -> None:
     assert [p for p in FILES if p.stat().st_size and not p.read_text().startswith('"""')] == []
 

@@ -26,6 +26,7 @@ from weaklink.harness.error import WorldError
 from weaklink.harness.live import clocks, program_clocks
 from weaklink.harness.live.compile import built
 from weaklink.harness.live.control_file import mapped
+from weaklink.harness.live.hosts.linux import pidfd_open, pidfd_send_signal
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.machine import PATIENCE, Host, Item, Process
 from weaklink.harness.world.rest import Rest
@@ -231,7 +232,7 @@ class Beside(Process):
     def _take(self, what: str, *rest: Any) -> None:
         """Something that has arrived."""
         if what == "signal" and self._handle >= 0:
-            signal.pidfd_send_signal(self._handle, rest[0])
+            pidfd_send_signal(self._handle, rest[0])
         elif what == "doom sends":
             self._doom = rest[0]
         line = self._lines.get(rest[0]) if rest else None
@@ -356,7 +357,7 @@ class Beside(Process):
         if self.popen.returncode is not None:  # so nobody is left to be woken
             self._rest.pids.clear()
         if self._handle < 0 and 1 in self._rest.pids:
-            self._handle = os.pidfd_open(self._rest.pids[1])
+            self._handle = pidfd_open(self._rest.pids[1])
 
     def _sync(self, disk: Disk) -> None:
         """Have the disk keep what was synced."""

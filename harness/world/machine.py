@@ -22,6 +22,7 @@ from weaklink.harness.clock import SECOND, Nanos
 from weaklink.harness.error import WorldError
 from weaklink.harness.hash_seed import FIXED
 from weaklink.harness.live import files
+from weaklink.harness.live.hosts.linux import pidfd_open, pidfd_send_signal
 from weaklink.harness.world import confined, template
 from weaklink.harness.world.disk import Disk
 from weaklink.harness.world.schedule import Schedule
@@ -155,7 +156,7 @@ class Process:
         """This is the real number of what was started for it. Python may be begun by that, as by a
         shell, and several times."""
         with suppress(ProcessLookupError):  # it has ended
-            self._started = os.pidfd_open(pid)
+            self._started = pidfd_open(pid)
 
     @property
     def has_ended(self) -> bool:
@@ -178,7 +179,7 @@ class Process:
         # By the kernel: a timeout of Python's would take a second system call each time.
         line.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", int(PATIENCE), 0))
         peer = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4)
-        self._handle = os.pidfd_open(int.from_bytes(peer, sys.byteorder))
+        self._handle = pidfd_open(int.from_bytes(peer, sys.byteorder))
 
     def say(self, now: Nanos, items: Sequence[Any]) -> None:
         """Give it its turn, or an answer."""
@@ -201,7 +202,7 @@ class Process:
             if self.is_debugged:
                 return self.hear()
             what = f"{self.name} has thought for {PATIENCE:g} s without waiting for anything"
-            signal.pidfd_send_signal(self._handle, signal.SIGSYS)  # it says where it is, and ends
+            pidfd_send_signal(self._handle, signal.SIGSYS)  # it says where it is, and ends
             _ends(self._handle, ENDING)
             raise WorldError(f"{what}, in {self.place() or 'C code'}") from None
         except ConnectionResetError:
@@ -222,7 +223,7 @@ class Process:
         if self._handle >= 0:
             if not ends or not _ends(self._handle, ENDING):
                 with suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(self._handle, signal.SIGKILL)
+                    pidfd_send_signal(self._handle, signal.SIGKILL)
                 _ends(self._handle, None)
             self.forget()  # not before: it would take that for the end of the world
 
@@ -230,7 +231,7 @@ class Process:
         """Kill it, and wait until all that it held is free."""
         if self._started >= 0:  # first: a shell must not see its Python end, and go on
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._started, signal.SIGKILL)
+                pidfd_send_signal(self._started, signal.SIGKILL)
             os.close(self._started)
             self._started = -1
         if self.popen is not None and self.popen.poll() is None:

@@ -27,6 +27,7 @@ from pathlib import Path
 
 from weaklink.harness.error import WorldError
 from weaklink.harness.live.disks.cut import cut
+from weaklink.harness.live.hosts import linux
 
 DATA, SYNCED, LEFT = "data", "synced", "left"
 LITTER = (SYNCED,)  # what is of use to nobody after a run
@@ -45,6 +46,7 @@ NO_NEW_PRIVILEGES, PTRACER = 38, 0x59616D61
 LISTEN, PATIENT = 1 << 3, 1 << 5  # patient: a signal does not take back what we have been told of
 RECEIVE, SEND, GIVE = 0xC0502100, 0xC0182101, 0x40182103
 HERE = 0xFFFFFF9C  # AT_FDCWD
+PIECE = 1 << 20  # bytes that are copied at a time
 
 
 def why_not() -> str:
@@ -188,16 +190,12 @@ def _copy(file: int, to: int) -> None:
         except OSError:  # there is no more
             return
         end = os.lseek(file, at, os.SEEK_HOLE)
-        while at < end and (count := os.copy_file_range(file, to, end - at, at, at)):
+        while at < end and (count := os.pwrite(to, os.pread(file, min(end - at, PIECE), at), at)):
             at += count
 
 
 def _seccomp(*words: object) -> int:
-    library = ctypes.CDLL(None, use_errno=True)
-    result: int = library.syscall(CALLS[platform.machine()][1], *words)
-    if result < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return result
+    return linux.call("syscall", CALLS[platform.machine()][1], *words)
 
 
 def _listener() -> int:
@@ -216,9 +214,8 @@ def _listener() -> int:
     code = b"".join(struct.pack("=HBBI", *line) for line in program)
     text = ctypes.create_string_buffer(code)
     filters = struct.pack("@HP", len(program), ctypes.addressof(text))
-    library = ctypes.CDLL(None)
-    library.prctl(NO_NEW_PRIVILEGES, 1, 0, 0, 0)
-    library.prctl(PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # who watches has to read names of files
+    linux.LIBRARY.prctl(NO_NEW_PRIVILEGES, 1, 0, 0, 0)
+    linux.LIBRARY.prctl(PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # the watcher reads names of files
     try:
         return _seccomp(1, LISTEN | PATIENT, filters)
     except OSError:  # before Linux 5.19

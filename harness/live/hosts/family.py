@@ -93,10 +93,12 @@ def _halt(family: _Family, limit: float = LIMIT) -> dict[int, Process]:
 @contextlib.contextmanager
 def open_mark(mark: str) -> Iterator[tuple[int, ...]]:
     """The file that a node's first process is to have open; none where files have no memory."""
-    if not hasattr(os, "memfd_create"):
+    from weaklink.harness.live.hosts import linux
+
+    if not hasattr(linux.LIBRARY, "memfd_create"):
         yield ()
         return
-    file = os.memfd_create(f"{MARK}={mark}")
+    file = linux.call("memfd_create", f"{MARK}={mark}".encode(), 1)  # MFD_CLOEXEC
     try:
         yield (file,)
     finally:

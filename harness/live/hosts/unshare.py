@@ -17,6 +17,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from weaklink.harness.live.hosts.linux import call
+
 MOUNTS, USERS, NETWORK = 0x00020000, 0x10000000, 0x40000000  # CLONE_NEWNS, _NEWUSER, _NEWNET
 PRIVATE = 0x00040000 | 0x4000  # MS_PRIVATE | MS_REC
 ADMIN = 1 << 21  # CAP_SYS_ADMIN, among a process's rights
@@ -53,17 +55,17 @@ def take_rights() -> None:
 
 def _take_rights() -> None:
     user, group = os.geteuid(), os.getegid()
-    _call("unshare", USERS | MOUNTS)
+    call("unshare", USERS | MOUNTS)
     Path("/proc/self/setgroups").write_text("deny")
     Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
     Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
-    _call("mount", None, b"/", None, PRIVATE, None)  # what is mounted here is nobody else's
+    call("mount", None, b"/", None, PRIVATE, None)  # what is mounted here is nobody else's
 
 
 def leave() -> None:
     """Take this thread, and all that it starts, out of the machine's network into an empty one, for
     good. Raises OSError where the kernel does not let it."""
-    _call("unshare", NETWORK)
+    call("unshare", NETWORK)
 
 
 def network() -> int:
@@ -74,7 +76,7 @@ def network() -> int:
         leave()
         return os.open(HERE, os.O_RDONLY)
     finally:
-        _call("setns", here, NETWORK)
+        call("setns", here, NETWORK)
         os.close(here)
 
 
@@ -85,11 +87,11 @@ def within(network: int | None) -> Iterator[None]:
         yield
         return
     here = os.open(HERE, os.O_RDONLY)
-    _call("setns", network, NETWORK)
+    call("setns", network, NETWORK)
     try:
         yield
     finally:
-        _call("setns", here, NETWORK)
+        call("setns", here, NETWORK)
         os.close(here)
 
 
@@ -102,11 +104,11 @@ def shared_rights() -> Iterator[None]:
     everything = _rights()
     _set(everything, everything)
     for one in range(everything.bit_length()):
-        _call("prctl", AMBIENT, RAISE, one, 0, 0)
+        call("prctl", AMBIENT, RAISE, one, 0, 0)
     try:
         yield
     finally:
-        _call("prctl", AMBIENT, CLEAR, 0, 0, 0)
+        call("prctl", AMBIENT, CLEAR, 0, 0, 0)
 
 
 def _rights() -> int:
@@ -122,11 +124,4 @@ def _set(has: int, inherited: int) -> None:
     """Say which rights this thread has, and which it may pass on."""
     head = (ctypes.c_uint32 * 2)(VERSION, 0)
     parts = [part >> shift & 0xFFFFFFFF for shift in (0, 32) for part in (has, has, inherited)]
-    _call("capset", head, (ctypes.c_uint32 * 6)(*parts))
-
-
-def _call(name: str, *given: object) -> None:
-    """Call a function of the C library. Raises OSError."""
-    if getattr(ctypes.CDLL(None, use_errno=True), name)(*given):
-        error = ctypes.get_errno()
-        raise OSError(error, os.strerror(error), name)
+    call("capset", head, (ctypes.c_uint32 * 6)(*parts))

@@ -20,7 +20,8 @@ from weaklink_inside import clock, files, floor, line, signals, sockets, threads
 
 _fork, _waitpid, _kill, _killpg, _exit = os.fork, os.waitpid, os.kill, os.killpg, os._exit
 _execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
-_fork_exec, _pidfd_open = _posixsubprocess.fork_exec, getattr(os, "pidfd_open", None)
+_fork_exec = _posixsubprocess.fork_exec
+PIDFD_OPEN = 434  # the number of that call, which conda's Python lacks
 INHERITED, PRELOADED = "WEAKLINK_SOCKETS", "LD_PRELOAD"
 INSIDE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
@@ -138,7 +139,8 @@ def _script(path):
 def _started_real(pid, path, pipe_in=-1, pipe_out=-1):
     """Take note of a child that is not simulated. Time goes on once it has ended, or rests. One
     that Python asks ends before anything else happens, so that its speed cannot change the run."""
-    program, over = _real_children[pid] = os.path.basename(os.fsdecode(path)), _pidfd_open(pid)
+    over = clock.floor.syscall(PIDFD_OPEN, pid, 0)
+    program, _ = _real_children[pid] = os.path.basename(os.fsdecode(path)), over
     files.direct.add(over)
     if program in ASKED and pipe_in < 0:
         with suppress(OSError):  # there is no such pipe
@@ -339,8 +341,7 @@ os.execv = lambda path, words: execve(path, words, os.environ)
 os.getpid, os.getppid = lambda: line.process, lambda: parent
 os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or line.process
 os.getsid = os.getpgid
-if _pidfd_open:
-    del os.pidfd_open  # asyncio then waits for children by a thread
+vars(os).pop("pidfd_open", None)  # asyncio then waits for children by a thread
 del os.posix_spawn, os.posix_spawnp  # and subprocess uses fork_exec
 _posixsubprocess.fork_exec = _forked_exec
 atexit.register(end)
