@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -393,12 +394,15 @@ def test_a_lock_needs_no_values(tmp_path: Path, form: str) -> None:
     assert len(load(write(tmp_path, lines_of(form, rows)))) == 2
 
 
+DEEP = 600 if sys.version_info < (3, 12) else 1100  # too deep for Python, not for the parser
+
+
 @pytest.mark.parametrize(
     ("form", "depth", "line"),
     [
-        ("json", 600, 2),
-        ("array", 600, 2),
-        ("edn", 600, 2),
+        ("json", DEEP, 2),
+        ("array", DEEP, 2),
+        ("edn", DEEP, 2),
         ("json", 100_000, 2),
         ("whole", 100_000, 2),
         ("array", 100_000, 1),  # of which nothing can be read

@@ -46,6 +46,11 @@ time.sleep(1)
 sqlite3.connect(sys.argv[1], timeout=5).execute("create table mine (x)")
 print("waited for", round(time.time() % 60, 1), "s")
 """
+NEWER_CTYPES = """
+import os, threading
+__path__ = [os.path.join(os.path.dirname(os.__file__), "ctypes")]
+exec(open(__path__[0] + "/__init__.py").read())
+"""
 
 
 def said(tmp_path: Path, *programs: tuple[str, ...]) -> str:
@@ -53,6 +58,14 @@ def said(tmp_path: Path, *programs: tuple[str, ...]) -> str:
     log = tmp_path / "log"
     alone(log, *([sys.executable, "-c", *words] for words in programs), environment={})
     return log.read_text()
+
+
+def test_threads_are_simulated_though_ctypes_imports_threading(tmp_path: Path) -> None:
+    (tmp_path / "ctypes.py").write_text(NEWER_CTYPES)
+    waits = "import threading, time; threading.Timer(5, lambda: print(time.monotonic())).start()"
+    log, first = tmp_path / "log", {"PYTHONPATH": str(tmp_path)}
+    alone(log, [sys.executable, "-c", waits], environment=first)
+    assert log.read_text() == "100005.0\n"
 
 
 @needs_cc

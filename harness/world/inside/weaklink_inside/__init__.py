@@ -8,6 +8,7 @@ next one, or the program, imports that."""
 import _socket
 import _thread
 import builtins
+import ctypes  # noqa: F401  newer ones import threading
 import faulthandler
 import functools
 import importlib
@@ -20,7 +21,7 @@ import time
 import types
 
 _BASIC = ("threading", "queue", "selectors", "socket", "subprocess", "tempfile", "random", "uuid")
-_early = [name for name in _BASIC if name in sys.modules]  # a .pth file came before us
+_early = [name for name in _BASIC if name in sys.modules]  # by ctypes, or a .pth file
 
 from weaklink_inside import line, clock, threads, sockets, files, waiting, disks  # noqa: E402, F401, I001
 from weaklink_inside import floor, processes, semaphores, modules  # noqa: E402, F401
