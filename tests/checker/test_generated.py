@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from itertools import product
+from unittest import mock
 
 import pytest
 from certificate import verify
@@ -11,7 +12,8 @@ from generated import KINDS, ORDER, REFUSED, STALE, TWICE, Done, Made, Shape, ge
 from msgspec.structs import replace
 
 from tests.seeds import Seeds
-from weaklink import CasRegister, check
+from weaklink import CasRegister, Linearizable, Register, check
+from weaklink.checker.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, VALID
 from weaklink.harness.op import INFO, OK
 
@@ -51,9 +53,10 @@ def test_every_generated_history_is_certified_and_judged_as_certified(seeds: See
         assert result.verdict == (INVALID if shape.bad else VALID), shape
 
 
+@mock.patch("weaklink.checker.compiled.MODE", "always")  # Python alone gives up on these trials
 def test_a_stale_read_that_hundreds_of_others_overlap_is_told_by_three_operations() -> None:
     made = generate(Shape(3_000, 200, values=5, bad=STALE))
-    (anomaly,) = check(made.history(), "register").anomalies
+    (anomaly,) = Linearizable(Register()).check(made.history(), Unlimited()).anomalies
     assert anomaly.verified
     assert len(anomaly.core) == 3  # the read, the write of its value, and the write after that
 

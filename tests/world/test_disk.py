@@ -116,7 +116,7 @@ def lost(folder: Path, mode: str, synchronous: str, changes: int) -> int:
         host.disk.lose(torn=False, share=0)
     finally:
         world.close()
-    with sqlite3.connect(store) as left:
+    with closing(sqlite3.connect(store)) as left:
         (count,) = left.execute("select count(*) from t").fetchone()
     return len(log.read_text().split()) - int(count)
 

@@ -106,7 +106,8 @@ def test_a_fork_begins_and_fails_as_a_new_process_does(
     )
     forked = said(tmp_path, *words, PYTHONPATH="..")
     monkeypatch.setattr(template, "fork", lambda *_: None)
-    assert forked == said(tmp_path, *words, PYTHONPATH="..")
+    quoted = "    import main\n"  # since 3.13, in the traceback of a new process only
+    assert forked == [it.replace(quoted, "") for it in said(tmp_path, *words, PYTHONPATH="..")]
     assert "JSONDecodeError" in forked[0]
 
 
