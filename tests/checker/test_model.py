@@ -99,7 +99,7 @@ def test_a_model_that_cannot_be_had_is_said_to_be_so(account: Path, name: str, w
 @pytest.mark.parametrize(
     ("step", "why"),
     [
-        ("[*state, f]", "unhashable type: 'list': a state must be hashable, such as a tuple"),
+        ("[*state, f]", ": a state must be hashable, such as a tuple"),
         ("value['amount']", "the model broke: TypeError: 'int' object is not subscriptable"),
     ],
 )

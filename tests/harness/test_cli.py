@@ -355,12 +355,10 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
 def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
     capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.commands.listing.list_all", lambda _: 1 // 0)
+    monkeypatch.setattr("weaklink.harness.commands.listing.list_all", lambda _: 1 / 0)
     assert main(["list"]) == 255
     said = capsys.readouterr().err
-    assert said.startswith(
-        "weaklink broke: ZeroDivisionError: integer division or modulo by zero ("
-    )
+    assert said.startswith("weaklink broke: ZeroDivisionError: division by zero (")
     assert said.endswith(" (all of it: weaklink.log)\n")
     assert "Traceback" in Path("weaklink.log").read_text()
 

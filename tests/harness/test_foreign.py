@@ -405,7 +405,7 @@ DEEP = 600 if sys.version_info < (3, 12) else 1100  # too deep for Python, not f
         ("edn", DEEP, 2),
         ("json", 100_000, 2),
         ("whole", 100_000, 2),
-        ("array", 100_000, 1),  # of which nothing can be read
+        ("array", 2_000_000, 1),  # of which nothing can be read
         ("edn", 100_000, 2),
     ],
 )

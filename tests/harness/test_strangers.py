@@ -160,7 +160,7 @@ def device(path: Path) -> None:
 
 
 def nested(path: Path) -> None:
-    path.write_text('{"digest": "", "state":' * 100_000)
+    path.write_text('{"digest": "", "state":' * 1_000_000)
 
 
 def huge(path: Path) -> None:

@@ -82,7 +82,7 @@ subprocess:
   run: {n1: python work.py}
   files:
     work.py: |
-      import asyncio, signal, subprocess, sys, time
+      import asyncio, os, signal, subprocess, sys, threading, time
       print(subprocess.run(["echo", "real"], capture_output=True).stdout)
       child = "import time; time.sleep(5); print(time.monotonic())"
       print(subprocess.run([sys.executable, "-c", child], capture_output=True).stdout)
@@ -97,6 +97,10 @@ subprocess:
       async def talk():
           cat = await asyncio.create_subprocess_exec("cat", stdin=-1, stdout=-1)
           return (await cat.communicate(b"said"))[0]
+      cat, go = subprocess.Popen(["cat"], stdin=subprocess.PIPE), threading.Event()
+      threading.Thread(target=lambda: go.wait() and cat.stdin.close()).start()
+      go.set()
+      assert os.waitid(os.P_PID, cat.pid, os.WEXITED | os.WNOWAIT).si_status == cat.wait() == 0
       print("OK", asyncio.run(talk()), time.monotonic())
 
 children:

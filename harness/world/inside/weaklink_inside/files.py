@@ -311,4 +311,6 @@ fcntl.flock, fcntl.lockf = _patient(fcntl.flock), _patient(fcntl.lockf)
 os.pipe, os.pipe2 = lambda: _opened(_pipe()), lambda flags: _opened(_pipe2(flags))
 os.read, os.write, os.sendfile, os.close, os.closerange = read, write, sendfile, close, closerange
 os.readv, os.writev = readv, lambda fd, buffers: write(fd, b"".join(buffers))
+if hasattr(os, "readinto"):  # since Python 3.14
+    os.readinto = lambda fd, buffer: readv(fd, [buffer])
 os.listdir, os.scandir = lambda path=".": sorted(_listdir(path)), _Sorted

@@ -235,12 +235,17 @@ def _end_real(pid, status):
         line.outbox.append(("outside", program))
 
 
+def _await_real(pid, options):
+    """Let others go on until a child that is not simulated has ended."""
+    over = _real_children[pid][1]
+    if not files.state(over) and not options & os.WNOHANG:
+        threads.wait(lambda: files.state(over))
+
+
 def waitpid(pid, options):
     """os.waitpid."""
     if pid in _real_children:
-        over = _real_children[pid][1]
-        if not files.state(over) and not options & os.WNOHANG:
-            threads.wait(lambda: files.state(over))
+        _await_real(pid, options)
         found = _waitpid(pid, options)
         if found[0]:
             _end_real(*found)
@@ -270,6 +275,8 @@ def _wait4(pid, options):
 
 def waitid(kind, pid, options):
     """os.waitid, of one child."""
+    if kind == os.P_PID and pid in _real_children:
+        _await_real(pid, options)
     if kind != os.P_PID or pid not in _children:
         return _waitid(kind, pid, options)
     if not options & os.WNOHANG:

@@ -263,7 +263,9 @@ def _become(how, what, arguments, environment, folder, log):
 def _run(how, what):
     """As `python -m WHAT`, `python -c WHAT` or `python WHAT` would."""
     main = sys.modules["__main__"] = type(sys)("__main__")
-    main.__builtins__, main.__annotations__ = builtins, {}
+    main.__builtins__ = builtins
+    if sys.version_info < (3, 14):
+        main.__annotations__ = {}
     try:
         if how == "-m":
             runpy._run_module_as_main(what)
