@@ -32,16 +32,16 @@ class Objects(tuple[Any, ...]):
 
     @cached_property
     def texts(self) -> Any:
-        """The texts as UTF-8, uint8, each followed by a mark that occurs in no text, and the mark
+        """The texts as UTF-8, uint8, each between two marks that occur in no text, and the mark
         once more at the end. None where some value is no text, or no mark is left."""
         import numpy as np
 
         for mark in map(chr, range(32)):
             try:
-                whole = mark.join([*self, "", ""])
+                whole = mark.join(["", *self, "", ""])
             except TypeError:
                 return None
-            if whole.count(mark) == len(self) + 1:
+            if whole.count(mark) == len(self) + 2:
                 return np.frombuffer(whole.encode("utf-8", "surrogatepass"), np.uint8)
         return None
 

@@ -86,6 +86,8 @@ class Keys(Sequence[Tasks]):
 
     def arrays(self) -> Sorted:
         """The columns as NumPy arrays."""
+        if not isinstance(self.columns.call, list):
+            return self.columns
         arrays = Sorted(*[as_array(column, "int64") for column in self.columns])
         return arrays._replace(class_of=as_array(self.columns.class_of, "int32"))
 

@@ -46,7 +46,7 @@ def texts(classes: Sequence[Head], most: int) -> States | None:
 
 def bounds_of(chars: Any) -> Any:
     """Where each text begins among all bytes, which are as `Objects.texts` has them."""
-    return np.concatenate(([0], np.flatnonzero(chars == chars[-1]) + 1))
+    return (chars == chars[0]).nonzero()[0] + 1
 
 
 def text_states(classes: Any, names: Any, chars: Any, bounds: Any, most: int) -> States:
