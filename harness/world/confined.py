@@ -16,10 +16,11 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from weaklink.harness.live.hosts.linux import LIBRARY
+
 ENDED = -signal.SIGSYS  # the code of who tried
 OURS = 1  # as the protocol of a Unix socket: those by which the world hears its processes
 ADDRESSES, KEEP = 0x0040000, 0xFFFFFFFF  # of personality(2): none at random; only tell
-_LIBRARY = ctypes.CDLL(None)
 
 # Numbers of Linux: by machine, that of the architecture and those of seccomp(2) and socket(2).
 _NUMBERS = {"x86_64": (0xC000003E, 317, 41), "aarch64": (0xC00000B7, 277, 198)}
@@ -38,7 +39,7 @@ def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
 def _confine() -> None:
     """Set the rules for this thread and all that it starts. Their memory is at the same addresses
     each time, too: programs make names of them, and Python's sets an order."""
-    _LIBRARY.personality(_LIBRARY.personality(KEEP) | ADDRESSES)
+    LIBRARY.personality(LIBRARY.personality(KEEP) | ADDRESSES)
     if platform.machine() not in _NUMBERS:
         return
     machine, seccomp, opening = _NUMBERS[platform.machine()]
@@ -60,5 +61,5 @@ def _confine() -> None:
     code = b"".join(struct.pack("HBBI", do, yes, no, value) for do, value, yes, no in steps)
     buffer = ctypes.create_string_buffer(code, len(code))
     program = struct.pack("HxxxxxxP", len(steps), ctypes.addressof(buffer))
-    _LIBRARY.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0)
-    _LIBRARY.syscall(seccomp, _SET_FILTER, _NO_SLOWER, program)
+    LIBRARY.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0)
+    LIBRARY.syscall(seccomp, _SET_FILTER, _NO_SLOWER, program)
