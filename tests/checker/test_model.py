@@ -99,7 +99,7 @@ def test_a_model_that_cannot_be_had_is_said_to_be_so(account: Path, name: str, w
 @pytest.mark.parametrize(
     ("step", "why"),
     [
-        ("[*state, f]", ": a state must be hashable, such as a tuple"),
+        ("[*state, f]", "unhashable type: 'list': a state must be hashable, such as a tuple"),
         ("value['amount']", "the model broke: TypeError: 'int' object is not subscriptable"),
     ],
 )
@@ -114,7 +114,7 @@ def test_a_model_that_breaks_is_unknown_and_says_where(
     dump_jsonl(merged(*PLENTY), path)
     assert cli.main(["check", str(path), "--model", "broken:Broken"]) == 2
     out = capsys.readouterr().out
-    assert why in out
+    assert why in out.replace("'list')", "'list'")  # Python 3.14 puts its reason in brackets
     assert ("broken.py:5)" in out) == ("amount" in step)
 
 
