@@ -32,8 +32,8 @@ class Objects(tuple[Any, ...]):
 
     @cached_property
     def texts(self) -> Any:
-        """The texts as UTF-8, uint8, each between two marks that occur in no text, and the mark
-        once more at the end. None where some value is no text, or no mark is left."""
+        """The texts as UTF-8, uint8. A mark that occurs in no text stands before each, and twice
+        at the end. None where some value is no text, or no mark is left."""
         import numpy as np
 
         for mark in map(chr, range(32)):
