@@ -5,7 +5,7 @@ TESTS := $(BIN)/pytest -q -n auto --maxprocesses 8 --dist loadgroup
 BUDGET ?= 30m
 ONLY ?= real
 # These take hours, so `make bench` leaves them out.
-HUNTS := bench/guided.py bench/shrinking.py
+HUNTS := bench/shrinking.py
 # Some machines forbid this for every program: then each of hundreds of processes compiles all it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
