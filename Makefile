@@ -4,15 +4,15 @@ BIN := .venv/bin
 TESTS := $(BIN)/pytest -q -n auto --maxprocesses 8 --dist loadgroup
 BUDGET ?= 30m
 ONLY ?= real
-# These take hours, so `make bench` leaves them out.
-HUNTS := bench/shrinking.py
+# This takes hours, so `make bench` leaves it out.
+SLOW_BENCHMARKS := bench/performance/shrinking.py
 # Some machines forbid this for every program: then each of hundreds of processes compiles all it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: demo test real check bench night claims format clean
 
 demo: .venv/ready
-	@$(BIN)/weaklink run plans/demo-zookeeper.yaml plans/demo-craq.yaml --driver live
+	@$(BIN)/weaklink run plans/demo/demo-zookeeper.yaml plans/demo/demo-craq.yaml --driver live
 
 test: .venv/ready-dev
 	@$(TESTS)
@@ -27,7 +27,7 @@ check: .venv/ready-dev
 	$(TESTS) -m "not live"
 
 bench: .venv/ready-dev
-	@for b in $(filter-out $(HUNTS),$(wildcard bench/*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+	@for b in $(filter-out $(SLOW_BENCHMARKS),$(wildcard bench/performance/*.py)); do echo "== $$b"; $(BIN)/python -m bench.performance.$$(basename $$b .py) || exit 1; done
 
 night: .venv/ready-dev
 	@$(TESTS) --night $(BUDGET) --basetemp results/night -o tmp_path_retention_policy=failed

@@ -12,10 +12,10 @@ if __name__ != "weaklink.checker":  # found at a checkout's root: it would be a 
 REGISTRY: dict[str, str] = {
     "stats": "weaklink.checker.run.stats:Stats",
     "availability": "weaklink.checker.run.availability:Availability",
-    "bounded-staleness": "weaklink.checker.staleness:BoundedStaleness",
+    "bounded-staleness": "weaklink.checker.bounded_staleness:BoundedStaleness",
     "convergence": "weaklink.checker.run.convergence:Convergence",
     "faults": "weaklink.checker.run.faults:Faults",
-    "revisions": "weaklink.checker.revisions:Revisions",
+    "revisions": "weaklink.checker.etcd.revisions:Revisions",
     "transactions": "weaklink.checker.transactions:Transactions",
     "zookeeper": "weaklink.checker.zookeeper:ZooKeeperGuarantee",
 }

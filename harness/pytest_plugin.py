@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from weaklink.harness.outcome import RunResult
-    from weaklink.harness.world.scene import Scene
+    from weaklink.harness.drivers.process_sim.api import Scene
+    from weaklink.harness.store.run_result import RunResult
 
 
 class Weaklink:
@@ -30,9 +30,9 @@ class Weaklink:
         """Run a plan with overrides ("seed=3", "system.bug=x"), and return what came of it. Fails
         the test with the verdict, the reason and the folder where a check does not come out as the
         plan expects, or is unknown."""
-        from weaklink.harness.commands.paragraph import paragraph
-        from weaklink.harness.library import carried_out
-        from weaklink.harness.wording import visible
+        from weaklink.harness.api import carried_out
+        from weaklink.harness.cli.summary import paragraph
+        from weaklink.harness.history.formatting import visible
 
         outcome, loaded = carried_out(plan, changes, self._folder / "results")
         if outcome.exit:
@@ -42,7 +42,7 @@ class Weaklink:
     def world(self, seed: int = 1, *, date: str | datetime | None = None, depth: int = 0) -> Scene:
         """A simulated world, which ends with the test. Where that fails, it says the seed, how to
         run it again, and what each program wrote last."""
-        from weaklink.harness.library import world
+        from weaklink.harness.api import world
 
         self.worlds.append(world(seed, date=date, depth=depth))
         return self.worlds[-1]

@@ -12,23 +12,23 @@ from inspect import signature
 from random import Random
 from typing import Any
 
-from weaklink.harness.clock import MS, SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.generator import FOREVER
-from weaklink.harness.plan import option
-from weaklink.harness.plan.option import Options
+from weaklink.harness.plan import option_parsers
+from weaklink.harness.plan.option_parsers import Options
 from weaklink.nemesis import disk, target
 from weaklink.nemesis.clock import Clocks, jump_of, strobe_of
 from weaklink.nemesis.command import Command
+from weaklink.nemesis.custom import BEGIN, END, Own, Strike
 from weaklink.nemesis.disk import Corruption
-from weaklink.nemesis.links import SHAPES, Packet, Partition, behaviour_of, links_option
-from weaklink.nemesis.member import SLOTS, KillAndWipe, Member, Move
-from weaklink.nemesis.own import BEGIN, END, Own, Strike
+from weaklink.nemesis.membership import SLOTS, KillAndWipe, Member, Move
+from weaklink.nemesis.network import SHAPES, Packet, Partition, behaviour_of, links_option
 from weaklink.nemesis.package import Package, package
 from weaklink.nemesis.process import kill, pause
 from weaklink.nemesis.replace import Replace
 from weaklink.nemesis.restore import Restore
-from weaklink.nemesis.rolling import InTurn, Upgrade, restart
+from weaklink.nemesis.rolling_restart import InTurn, Upgrade, restart
 
 if __name__ != "weaklink.nemesis":  # found at a checkout's root: it would be a second copy
     raise ModuleNotFoundError("nemesis is imported as weaklink.nemesis", name="nemesis")
@@ -46,7 +46,7 @@ def fault(
     def of(make: Callable[[Options], Nemesis]) -> Make:
         @wraps(make)
         def packaged(options: Options, rng: Random, interval: Nanos, name: str) -> Package:
-            option.known(options, option.SCHEDULE | set(names))
+            option_parsers.known(options, option_parsers.SCHEDULE | set(names))
             targets = target.of(options)
             check(targets)
             nemesis = make(options)
@@ -72,7 +72,9 @@ def partition(options: Options) -> Nemesis:
     primaries; a grudge map {node: [nodes it refuses to hear]}; or a list, one of which is drawn at
     each start. `clients: true` cuts the isolated side off from clients too. Or `links`, pairs of
     nodes, alone."""
-    return Partition(links=links_option(options), clients=option.flag(options, "clients", False))
+    return Partition(
+        links=links_option(options), clients=option_parsers.flag(options, "clients", False)
+    )
 
 
 @fault(
@@ -85,7 +87,9 @@ def packet(options: Options) -> Nemesis:
     links to and from the targets (those of clients too, unless `clients: false`), or on `links`,
     pairs of nodes. Doubles come up to `late` (0s) after their originals."""
     links = links_option(options)
-    return Packet(behaviour_of(options), links=links, clients=option.flag(options, "clients", True))
+    return Packet(
+        behaviour_of(options), links=links, clients=option_parsers.flag(options, "clients", True)
+    )
 
 
 @fault("kill", "start", "targets", "wipe", "announced")
@@ -93,8 +97,10 @@ def kill_(options: Options) -> Nemesis:
     """SIGKILL, and a start from what was persisted; with `wipe: true` from an empty disk, the node
     being removed from the cluster before that and added again afterwards, unless `announced` is
     false."""
-    announced = option.flag(options, "announced", True)
-    return KillAndWipe(announced=announced) if option.flag(options, "wipe", False) else kill()
+    announced = option_parsers.flag(options, "announced", True)
+    return (
+        KillAndWipe(announced=announced) if option_parsers.flag(options, "wipe", False) else kill()
+    )
 
 
 @fault("pause", "resume", "targets")
@@ -143,29 +149,29 @@ def run(options: Options) -> Nemesis:
     words = [str(w) if type(w) is int else w for w in command] if isinstance(command, list) else []
     if not words or not all(isinstance(word, str) for word in words):
         raise ValueError(f"command: expected a program and its arguments, got {command!r}")
-    limit = option.positive_time(options, "limit") if "limit" in options else 60 * SECOND
+    limit = option_parsers.positive_time(options, "limit") if "limit" in options else 60 * SECOND
     return Command(tuple(words), limit)
 
 
 def _each(options: Options) -> Nanos:
-    return option.time(options, "each") if "each" in options else SECOND
+    return option_parsers.time(options, "each") if "each" in options else SECOND
 
 
 def _grace(options: Options) -> Nanos:
-    return option.time(options, "grace") if "grace" in options else 10 * SECOND
+    return option_parsers.time(options, "grace") if "grace" in options else 10 * SECOND
 
 
 @fault("shrink", "grow", "targets", "min_members")
 def member(options: Options) -> Nemesis:
     """Remove members and add them again; `min_members` (2) are always left."""
-    return Member(min_members=option.count(options, "min_members", 2, most=None))
+    return Member(min_members=option_parsers.count(options, "min_members", 2, most=None))
 
 
 @fault("start-move", "stop-move", "shards", "slots")
 def move(options: Options) -> Nemesis:
     """Move ranges of keys to another of `shards` (2), at least `slots` (8) of 64 at a time."""
-    shards = option.count(options, "shards", 2, most=None)
-    slots = option.count(options, "slots", 8, most=None)
+    shards = option_parsers.count(options, "shards", 2, most=None)
+    slots = option_parsers.count(options, "slots", 8, most=None)
     if slots > SLOTS:
         raise ValueError(f"slots: there are {SLOTS}")
     return Move(shards=shards, slots=slots)
@@ -187,7 +193,7 @@ def strobe_clock(options: Options) -> Nemesis:
 @fault("slow-disk", disk.MEND, "targets", "delay")
 def slow_disk(options: Options) -> Nemesis:
     """Let each sync take `delay` (20ms) longer."""
-    return disk.slow(option.felt_time(options, "delay") if "delay" in options else 20 * MS)
+    return disk.slow(option_parsers.felt_time(options, "delay") if "delay" in options else 20 * MS)
 
 
 @fault("fill-disk", disk.MEND, "targets")
@@ -214,17 +220,17 @@ def corrupt(options: Options) -> Nemesis:
     """Kill nodes and change a record of theirs, so that they refuse to start; then bring them back
     with empty disks, as `kill` does with `wipe: true` (`announced` as there). `last: true`: the
     last record, which a node cannot tell from a torn one."""
-    announced = option.flag(options, "announced", True)
-    return Corruption(announced=announced, last=option.flag(options, "last", False))
+    announced = option_parsers.flag(options, "announced", True)
+    return Corruption(announced=announced, last=option_parsers.flag(options, "last", False))
 
 
 def own_fault(act: Strike) -> Make:
     """A fault of somebody's own: what `act(view, rng, **options)` returns is done at each start,
-    and undone at the end (nemesis/own.py)."""
+    and undone at the end (nemesis/custom.py)."""
     taken = list(signature(act).parameters)[2:]
 
     def packaged(options: Options, rng: Random, interval: Nanos, name: str) -> Package:
-        option.known(options, option.SCHEDULE | set(taken))
+        option_parsers.known(options, option_parsers.SCHEDULE | set(taken))
         own = {key: value for key, value in options.items() if key in taken}
         nemesis = Own(partial(act, **own), name, getattr(act, "needs", frozenset()))
         return package(name, nemesis, BEGIN, END, options, rng, interval, "")

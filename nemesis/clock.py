@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.clock import MS, Nanos, show
+from weaklink.harness.base.durations import MS, Nanos, show
 from weaklink.harness.contracts.nemesis import (
     CLOCK,
     Action,
@@ -22,11 +22,11 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     View,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op
-from weaklink.harness.plan import option
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import target
-from weaklink.nemesis.holding import Holding
+from weaklink.nemesis.base import Holding
 
 LEAST, MOST = 2, 18  # a jump that no option names is of 2^2 to 2^18 ms, as Jepsen's are
 
@@ -102,12 +102,12 @@ def jump_of(options: Mapping[str, Any]) -> Jump:
         if "jitter" in options:
             raise ValueError("jitter: it goes with `by`, how far the clock jumps")
         return Jump()
-    jitter = option.time(options, "jitter") if "jitter" in options else 0
-    return Jump(option.signed_time(options, "by"), jitter)
+    jitter = option_parsers.time(options, "jitter") if "jitter" in options else 0
+    return Jump(option_parsers.signed_time(options, "by"), jitter)
 
 
 def strobe_of(options: Mapping[str, Any]) -> Strobe:
     """The options `delta` (200 ms) and `period` (10 ms); raises ValueError."""
-    delta = option.signed_time(options, "delta") if "delta" in options else 200 * MS
-    period = option.felt_time(options, "period") if "period" in options else 10 * MS
+    delta = option_parsers.signed_time(options, "delta") if "delta" in options else 200 * MS
+    period = option_parsers.felt_time(options, "period") if "period" in options else 10 * MS
     return Strobe(delta, period)

@@ -7,10 +7,10 @@ from random import Random
 from typing import Any
 
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import Action, Finish, Outcome, Run, View, ended
-from weaklink.harness.op import Op
-from weaklink.nemesis import report
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import completion
 
 
 class Command:
@@ -31,7 +31,7 @@ class Command:
 
     def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
         """Begin the command, unless it runs; or wait for it, if it does."""
-        package = report.package_of(op)
+        package = completion.package_of(op)
         if op.f == "run":
             return () if self._runs else (Run(package, self._command, self._limit),)
         return (Finish(package),) if self._runs else ()
@@ -40,7 +40,9 @@ class Command:
         """Installed with the command; healed with how it ended."""
         if op.f == "ran":
             self._runs = False
-            return report.ended(op, "run", outcomes, targets=())
+            return completion.ended(op, "run", outcomes, targets=())
         self._runs = True
         shape = " ".join(self._command)
-        return report.started(op, "run", outcomes, targets=(), shape=shape, why="it runs already")
+        return completion.started(
+            op, "run", outcomes, targets=(), shape=shape, why="it runs already"
+        )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from random import Random
 
-from weaklink.harness.clock import Nanos, show
+from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.contracts.nemesis import (
     FULL,
     SLOW,
@@ -26,11 +26,11 @@ from weaklink.harness.contracts.nemesis import (
     Start,
     View,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op
-from weaklink.nemesis import report, target
-from weaklink.nemesis.holding import Holding, nodes_in
-from weaklink.nemesis.member import TRIES, Acting, KillAndWipe
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import completion, target
+from weaklink.nemesis.base import Holding, nodes_in
+from weaklink.nemesis.membership import TRIES, Acting, KillAndWipe
 from weaklink.nemesis.process import Process
 
 MEND = "mend-disk"
@@ -73,7 +73,7 @@ class Disks(Holding):
         started = nodes_in([a for a, o in pairs if o.done and isinstance(a, Start)])
         self._held = tuple(node for node in self._held if node not in mended)
         self._ended = tuple(node for node in self._ended if node not in started)
-        return report.ended(op, "disk", outcomes, targets=mended or started)
+        return completion.ended(op, "disk", outcomes, targets=mended or started)
 
 
 def slow(delay: Nanos) -> Disks:
@@ -161,10 +161,10 @@ class Corruption:
         up = {a.node for a, o in pairs if isinstance(a, Start) and o.done}
         hit = [(a, o) for a, o in pairs if isinstance(a, Kill) and o.done and a.node not in up]
         self._kills.done(op, [a for a, _ in hit], [o for _, o in hit])  # it holds these now
-        proof = report.summed(outcomes)
+        proof = completion.summed(outcomes)
         corrupted = [o for a, o in pairs if isinstance(a, Corrupt)] or [o for _, o in pairs]
         words = "last record damaged" if self._last else "record damaged"
         shape = " ".join((*damaged, words))
-        return report.started(
+        return completion.started(
             op, "disk", corrupted, targets=damaged, shape=shape, why=self._kills.why, proof=proof
         )  # fmt: skip

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import (
     THAT_NODE,
     Action,
@@ -25,11 +25,11 @@ from weaklink.harness.contracts.nemesis import (
     Start,
     View,
 )
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.faults.triggers import OF_PROGRAMS, moments, verb_of
 from weaklink.harness.generator import FOREVER
-from weaklink.harness.moment import OF_PROGRAMS, moments, verb_of
-from weaklink.harness.op import INFO, NEMESIS, Op
-from weaklink.harness.plan import option
+from weaklink.harness.history.op import INFO, NEMESIS, Op
+from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import target
 
 
@@ -68,10 +68,10 @@ def package(
 
     `at`, `for` and `every` fix the times: begin at `at`, end when it has lasted for `for` (the time
     that it takes to install it does not count), again every `every`. With `when` in place of `at`
-    the fault begins `after` (0s) one of these moments (harness/moment.py): each time, with rests of
-    about `interval` if that is given, or only at the first one `from` a time on. Otherwise the gaps
-    between start, stop, start, ... are uniform in half to one and a half `interval`. One of
-    `targets` is drawn for each start, and is in the op's value. Raises ValueError.
+    the fault begins `after` (0s) one of these moments (harness/faults/triggers.py): each time, with
+    rests of about `interval` if that is given, or only at the first one `from` a time on. Otherwise
+    the gaps between start, stop, start, ... are uniform in half to one and a half `interval`. One
+    of `targets` is drawn for each start, and is in the op's value. Raises ValueError.
     """
     round_: Round = getattr(nemesis, "round_", at_once)
     lasts: Nanos | None = getattr(nemesis, "lasts", None)
@@ -89,7 +89,9 @@ def package(
     elif "for" in options or "every" in options:
         raise ValueError("`for` and `every` go with `at`, the time of the first start")
     else:
-        gap = option.positive_time(options, "interval") if "interval" in options else interval
+        gap = (
+            option_parsers.positive_time(options, "interval") if "interval" in options else interval
+        )
         schedule = _at_random(begins, end, gap, rng, FOREVER if lasts is None else lasts, round_)
     return Package(name, nemesis, gen.lift(schedule), end)
 
@@ -103,8 +105,8 @@ def _fixed(options: Mapping[str, Any], lasts: Nanos | None) -> tuple[Nanos, Nano
         raise ValueError("either `interval` or `at`, not both")
     if "for" not in options and lasts is None:
         raise ValueError("`at` needs `for`, how long the fault lasts")
-    at, span = option.time(options, "at"), _span(options, lasts)
-    every = option.positive_time(options, "every") if "every" in options else None
+    at, span = option_parsers.time(options, "at"), _span(options, lasts)
+    every = option_parsers.positive_time(options, "every") if "every" in options else None
     if every is not None and every <= span:
         raise ValueError("`every` must be longer than `for`")
     return at, span, every
@@ -112,7 +114,7 @@ def _fixed(options: Mapping[str, Any], lasts: Nanos | None) -> tuple[Nanos, Nano
 
 def _span(options: Mapping[str, Any], lasts: Nanos | None) -> Nanos:
     if lasts is None or "for" in options:
-        return option.positive_time(options, "for")
+        return option_parsers.positive_time(options, "for")
     return lasts
 
 
@@ -133,10 +135,10 @@ def _awaited(options: Mapping[str, Any], lasts: Nanos | None) -> _Awaited:
         raise ValueError("`when` goes with `from` or with `interval`, never with `at` or `every`")
     return _Awaited(
         moments(options),
-        option.time(options, "after") if "after" in options else 0,
+        option_parsers.time(options, "after") if "after" in options else 0,
         _span(options, lasts),
-        option.time(options, "from") if "from" in options else None,
-        option.positive_time(options, "interval") if "interval" in options else 0,
+        option_parsers.time(options, "from") if "from" in options else None,
+        option_parsers.positive_time(options, "interval") if "interval" in options else 0,
     )
 
 

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 from weaklink.harness.contracts.nemesis import Action, Kill, Pause, Resume, Start, View
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
-from weaklink.nemesis.holding import Holding
+from weaklink.nemesis.base import Holding
 
 
 class Process(Holding):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import (
     REPLACE,
     Action,
@@ -17,12 +17,12 @@ from weaklink.harness.contracts.nemesis import (
     View,
     Wipe,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.inject import home_of_administrator
-from weaklink.harness.op import NEMESIS, Op, invoke
-from weaklink.nemesis import report
-from weaklink.nemesis.member import Acting, asking
-from weaklink.nemesis.rolling import restart
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.faults.injection import home_of_administrator
+from weaklink.harness.history.op import NEMESIS, Op, invoke
+from weaklink.nemesis import completion
+from weaklink.nemesis.membership import Acting, asking
+from weaklink.nemesis.rolling_restart import restart
 
 
 class Replace:
@@ -59,6 +59,6 @@ class Replace:
         plain = self._restart.done(op, [a for a, _ in own], [o for _, o in own])
         if op.f == "replace":
             return plain
-        counts = report.counted(actions, outcomes)
+        counts = completion.counted(actions, outcomes)
         targets = plain.value.get("targets", ())
-        return report.ended(op, "replace", outcomes, targets=targets, proof=counts)
+        return completion.ended(op, "replace", outcomes, targets=targets, proof=counts)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import (
     Action,
     Kill,
@@ -16,10 +16,10 @@ from weaklink.harness.contracts.nemesis import (
     Terminate,
     View,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op
-from weaklink.nemesis import report, target
-from weaklink.nemesis.member import Acting
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import completion, target
+from weaklink.nemesis.membership import Acting
 
 
 class Restore:
@@ -67,6 +67,8 @@ class Restore:
         pairs = list(zip(actions, outcomes, strict=True))
         nodes = tuple(a.node for a, o in pairs if isinstance(a, Save | Start) and o.done)
         if op.f == "restore":
-            return report.ended(op, "restore", outcomes, targets=nodes)
+            return completion.ended(op, "restore", outcomes, targets=nodes)
         shape = f"of {' '.join(nodes)}"
-        return report.started(op, "restore", outcomes, targets=nodes, shape=shape, why=self._why)
+        return completion.started(
+            op, "restore", outcomes, targets=nodes, shape=shape, why=self._why
+        )

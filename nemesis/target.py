@@ -12,11 +12,11 @@ from itertools import product
 from random import Random
 from typing import Any
 
+from weaklink.harness.base.errors import nearest
 from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLES, THAT_NODE, View
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System
-from weaklink.harness.error import nearest
-from weaklink.harness.op import Op
+from weaklink.harness.history.op import Op
 
 ALSO = {"primary": "leader", "master": "leader", "replica": "follower", "backup": "follower"}
 SINGLE = (*ROLES, "one")  # words for one node: twice they mean two

@@ -41,5 +41,6 @@ BUGS: dict[str, tuple[str, ...]] = {
     "zookeeper": ("weaklink.bugs.zookeeper", "weaklink.bugs.zookeeper_rare", "weaklink.bugs.raft"),
 }
 
-# Systems with commands of their own in `weaklink shell` (harness.shell.dialect), "module:factory".
+# Systems with commands of their own in `weaklink shell` (harness.shell.command_set),
+# "module:factory".
 SHELLS: dict[str, str] = {"zookeeper": "weaklink.systems.zookeeper.shell:Shell"}

@@ -17,8 +17,10 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.clock import MS, Nanos, interval
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import MS, Nanos, interval
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.client.coroutine import Ask, Running, Script
+from weaklink.harness.contracts.state_machine import (
     ClientCore,
     Core,
     Dump,
@@ -32,9 +34,7 @@ from weaklink.harness.contracts.protocol import (
     dump_of,
 )
 from weaklink.harness.contracts.system import Carries, System, node_names
-from weaklink.harness.error import nearest
-from weaklink.harness.op import Op, fail, ok
-from weaklink.harness.script import Ask, Running, Script
+from weaklink.harness.history.op import Op, fail, ok
 
 BEAT: Nanos = 100 * MS
 SILENCE: Nanos = 500 * MS  # not heard for so long: taken for dead

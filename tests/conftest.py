@@ -1,6 +1,7 @@
 """The options of the tests: `--rewrite` writes the golden traces anew (see tests/golden), `--real`
 runs those that take long, most with real databases or hosts in them (`make real`). Random cases are
-in seeds.py, what a person sees in telling.py, pages in Chromium in browser.py.
+in support/seeds.py, progress output in support/reporting_plugin.py, and the Chromium fixture in
+support/browser.py.
 
 A test marked `needs("system: etcd", "hosts: namespaces")` is skipped where `weaklink doctor` does
 not say yes to each of these, with what is missing and how to get it.
@@ -11,6 +12,7 @@ from __future__ import annotations
 import functools
 import os
 import sys
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +27,7 @@ if Path(weaklink.__file__).resolve().parents[2] != HERE:
         f"this mends it: {sys.executable} -m pip install -e {HERE}"
     )
 
-pytest_plugins = ["tests.browser", "tests.seeds", "tests.telling"]
+pytest_plugins = ["tests.support.browser", "tests.support.seeds", "tests.support.reporting_plugin"]
 
 LATER = [pytest.mark.real, pytest.mark.ci]  # left to CI, `make real` and the night
 
@@ -43,10 +45,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @functools.cache
 def able() -> dict[str, Any]:
     """What this machine can do, by what the doctor calls it."""
-    from weaklink.harness import doctor
-    from weaklink.harness.live.hosts.probe import probe
+    from weaklink.harness.drivers.live.hosts.probe import probe
+    from weaklink.harness.runner import host_capabilities
 
-    return {row.what: row for row in doctor.rows(probe())}
+    return {row.what: row for row in host_capabilities.rows(probe())}
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -66,3 +68,15 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--rewrite") and os.environ.get("CI"):
         raise pytest.UsageError("--rewrite is for people: golden traces are never written in CI")
+
+
+@pytest.fixture
+def here(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Execute runs in the test's own process, and skip plotting."""
+
+    def carry_out(do: Any, work: Iterable[Any], jobs: int, patience: Any) -> Iterator[Any]:
+        return ((place, piece, do(piece)) for place, piece in enumerate(work))
+
+    for module in ("cli.execution", "cli.commands.shrink", "runner.isolation"):
+        monkeypatch.setattr(f"weaklink.harness.{module}.carry_out", carry_out)
+    monkeypatch.setattr("weaklink.harness.report.draw", lambda *_, **__: [])

@@ -21,9 +21,10 @@ from typing import Any, NamedTuple
 import pytest
 from typer.main import get_command
 
-from weaklink.harness.build import validate
-from weaklink.harness.cli import app
-from weaklink.harness.commands import check, load, maelstrom
+from weaklink.harness.cli.commands import check, maelstrom
+from weaklink.harness.cli.main import app
+from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.build import validate
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
@@ -35,7 +36,7 @@ QUICK = r"weaklink (check|run majority)"
 # What these print depends on the machine.
 VARIES = r"live|examples/|known|shell|doctor|chaos|jetstream"
 BEFORE = {  # what a command needs, by its words: another command
-    r"latest|weaklink github": "weaklink run plans/toy-split-brain.yaml",
+    r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
     r"< commands": "echo nodes > commands",
 }
@@ -50,13 +51,13 @@ NEEDS = {  # and abilities, as `weaklink doctor` calls them
 }
 NEVER = {  # what no test can run, and why
     r"^make|^source|pip install": "CI sets up a clean clone by `make test`",
-    r"ssh://|^ssh": "its hosts do not exist; tests/live/test_ssh_runs.py makes some",
-    r"tcp://|^dask": "its cluster does not exist; tests/harness/test_cluster.py makes one",
+    r"ssh://|^ssh": "its hosts do not exist; tests/integration/live/test_ssh_runs.py makes some",
+    r"tcp://|^dask": "its cluster does not exist; tests/integration/cli/test_dask.py makes one",
     r"^\.venv/bin/pytest|bench/": "it is a test or a measurement itself",
-    r"orders\.yaml": "it needs the steps before it; tests/world/test_debugging.py takes them all",
-    r"hunted/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
-    r"journal": "it needs Go and a module; tests/live/test_said.py builds and runs it",
-    r"--debug": "somebody has to type; tests/world/test_debugging.py does",
+    r"orders\.yaml": "it needs the steps before it; tests/integration/process_sim/test_debugging.py takes them all",
+    r"latest/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
+    r"journal": "it needs Go and a module; tests/integration/live/test_said.py builds and runs it",
+    r"--debug": "somebody has to type; tests/integration/process_sim/test_debugging.py does",
 }
 
 
@@ -158,7 +159,9 @@ def understand(words: list[str]) -> None:
     if command.name in ("run", "chaos", "validate"):
         flags = {key: given.get(key) for key in ("driver", "hosts", "seed", "time_limit")}
         plans = [plan for word in given["plans"] for plan in glob(word) or [word]]
-        assert load.load_all(plans, load.Flags(**flags, sets=tuple(given["set_"] or ())))
+        assert plan_loader.load_all(
+            plans, plan_loader.Flags(**flags, sets=tuple(given["set_"] or ()))
+        )
     elif command.name == "check" and given["model"] and ":" not in given["model"]:
         limits = given["time_limit"], given["memory_limit"]
         check.terms(given["model"], *limits, given["split"], given["bound"], level=given["level"])

@@ -5,28 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from weaklink.harness.contracts.workload import Workload
-from weaklink.workloads.append import append, rw_register
+from weaklink.workloads.counter_set_comments import LEDGERS
+from weaklink.workloads.custom import operations
+from weaklink.workloads.etcd_robustness import robustness
+from weaklink.workloads.external import PROGRAM
 from weaklink.workloads.kv import kv
 from weaklink.workloads.lease_lock import lease_lock
-from weaklink.workloads.ledger import LEDGERS
-from weaklink.workloads.load import load
-from weaklink.workloads.logs import QUEUES, kafka
 from weaklink.workloads.maelstrom import MAELSTROM
-from weaklink.workloads.operations import operations
-from weaklink.workloads.program import PROGRAM
-from weaklink.workloads.recipes.barrier import barrier
-from weaklink.workloads.recipes.config import config
-from weaklink.workloads.recipes.counter import counter, counter_herd
-from weaklink.workloads.recipes.election import election
-from weaklink.workloads.recipes.list_append import list_append
-from weaklink.workloads.recipes.lock import herd, lock
-from weaklink.workloads.recipes.queue import queue
+from weaklink.workloads.queue_kafka import QUEUES, kafka
 from weaklink.workloads.register import cas_register, register
-from weaklink.workloads.robustness import robustness
-from weaklink.workloads.sessions import causal, sequential
+from weaklink.workloads.sequential_causal import causal, sequential
 from weaklink.workloads.set import set_
-from weaklink.workloads.snapshots import adya, bank, long_fork
-from weaklink.workloads.tree import tree
+from weaklink.workloads.snapshot_isolation import adya, bank, long_fork
+from weaklink.workloads.throughput import load
+from weaklink.workloads.transactions import append, rw_register
+from weaklink.workloads.znode_tree import tree
+from weaklink.workloads.zookeeper_recipes.barrier import barrier
+from weaklink.workloads.zookeeper_recipes.config import config
+from weaklink.workloads.zookeeper_recipes.counter import counter, counter_herd
+from weaklink.workloads.zookeeper_recipes.election import election
+from weaklink.workloads.zookeeper_recipes.list_append import list_append
+from weaklink.workloads.zookeeper_recipes.lock import herd, lock
+from weaklink.workloads.zookeeper_recipes.queue import queue
 
 if __name__ != "weaklink.workloads":  # found at a checkout's root: it would be a second copy
     raise ModuleNotFoundError("workloads is imported as weaklink.workloads", name="workloads")
@@ -74,5 +74,5 @@ OWN: dict[str, Mapping[str, Callable[..., Workload]]] = {
 BUGS: dict[str, str] = {
     name: "weaklink.bugs.recipes"
     for name, make in REGISTRY.items()
-    if make.__module__.startswith("weaklink.workloads.recipes.")
+    if make.__module__.startswith("weaklink.workloads.zookeeper_recipes.")
 }

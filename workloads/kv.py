@@ -14,17 +14,17 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.linearizable import Linearizable
+from weaklink.checker.bounded_staleness import BoundedStaleness
+from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.kv import Kv
-from weaklink.checker.staleness import BoundedStaleness
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import duration
+from weaklink.harness.base.durations import duration
+from weaklink.harness.base.errors import nearest
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload, reads_of_every_key
-from weaklink.harness.error import nearest
-from weaklink.harness.op import Op, invoke
-from weaklink.harness.plan import option
+from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import (
     TRIES,
     TRY_AGAIN,
@@ -105,18 +105,18 @@ def kv(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
     `read_mode` is the system's: strong; or eventual, or bounded (by a time `bound`, by
     `bound_versions`, or both), where keys are judged by how far behind their reads may be; eventual
     reads of one node may not go back. Raises ValueError."""
-    option.known(options, (*OPTIONS, *MODE))
-    keys = option.keys(options, 9)
+    option_parsers.known(options, (*OPTIONS, *MODE))
+    keys = option_parsers.keys(options, 9)
     kinds = _kinds(options.get("kinds", list(KINDS)))[: len(keys)]
     shares = Shares(
-        option.share(options, "read_share", 0.5),
-        option.share(options, "cas_share", 0.5),
-        option.share(options, "hot_share", 0.0),
-        option.count(options, "hot_keys", 1, len(keys)),
+        option_parsers.share(options, "read_share", 0.5),
+        option_parsers.share(options, "cas_share", 0.5),
+        option_parsers.share(options, "hot_share", 0.0),
+        option_parsers.count(options, "hot_keys", 1, len(keys)),
     )
     client = Many(keys, kinds, shares, rng)
     ops: Any = Listening(client, gen.lift(client))
-    if option.flag(options, "spread", False):
+    if option_parsers.flag(options, "spread", False):
         ops = gen.map(Spread(nodes), ops)
     ops, roles = with_readers(ops, options, keys, nodes, rng)
     needs = frozenset[str]().union(*(KINDS[kind] for kind in kinds))

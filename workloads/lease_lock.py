@@ -15,16 +15,22 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.recipes.lock import Lock
+from weaklink.checker.zookeeper_recipes.lock import Lock
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import Nanos, duration
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.base.durations import Nanos, duration
+from weaklink.harness.client.composite_ops import Do, Running, Sleep
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.op import INFO, OK, Op, fail, info
-from weaklink.harness.plan import option
-from weaklink.harness.recipe import Do, Running, Sleep
-from weaklink.workloads.recipes.critical import Clients, Translator, Turns, done, final
+from weaklink.harness.history.op import INFO, OK, Op, fail, info
+from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    Clients,
+    Translator,
+    Turns,
+    done,
+    final,
+)
 
 
 class Rules(Struct, frozen=True):
@@ -67,14 +73,14 @@ def _ended(op: Op, last: Op) -> Op:
 def lease_lock(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
     """Options: `keys` (2 locks), `writes` (2, by each holder), `hold` (200ms: how long a holder
     takes before each), `fenced` (false). Raises ValueError."""
-    option.known(options, ("keys", "writes", "hold", "fenced"))
-    fenced = option.flag(options, "fenced", False)
+    option_parsers.known(options, ("keys", "writes", "hold", "fenced"))
+    fenced = option_parsers.flag(options, "fenced", False)
     try:
         rules = Rules(fenced, duration(options.get("hold", "200ms")))
     except (ValueError, AttributeError) as error:
         raise ValueError(f"hold: {error}") from error
-    keys = option.keys(options, 2)
-    writes = option.count(options, "writes", 2, 100)
+    keys = option_parsers.keys(options, 2)
+    writes = option_parsers.count(options, "writes", 2, 100)
     turns = Turns(keys, ["write"] * writes, rng)
     return Workload(
         name="lease-lock",

@@ -15,8 +15,8 @@ from typing import Any
 from msgspec import UNSET, Struct, ValidationError, convert
 from msgspec.structs import replace
 
-from weaklink.checker.linearizable import Linearizable
-from weaklink.checker.models.number import UniqueIds
+from weaklink.checker.linearizability.checker import Linearizable
+from weaklink.checker.models.counter import UniqueIds
 from weaklink.checker.models.register import CasRegister
 from weaklink.checker.transactions import STRICTEST, Transactions
 from weaklink.checker.workloads.kafka import Kafka
@@ -30,15 +30,15 @@ from weaklink.checker.workloads.maelstrom import (
 )
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import MS, SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.client.composite_ops import Do, Recipe, Running, Step
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.protocol import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, NodeId
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.harness.plan import option
-from weaklink.harness.recipe import Do, Recipe, Running, Step
-from weaklink.workloads.recipes.critical import Clients
+from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
+from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Client as Registers, Listening, Mix
+from weaklink.workloads.zookeeper_recipes.critical_section import Clients
 
 TRIES, TRY_AGAIN = 5, 250 * MS  # of a last read
 RECOVERY = 10 * SECOND
@@ -179,7 +179,7 @@ def unique_ids(*, nodes: Sequence[NodeId], rng: Random) -> Workload:
 
 def lin_kv(*, nodes: Sequence[NodeId], rng: Random, keys: int = 5) -> Workload:
     """Read, write, and compare and set `keys` registers."""
-    client = Registers(option.keys({"keys": keys}), Mix(0.5, 0.25), rng)
+    client = Registers(option_parsers.keys({"keys": keys}), Mix(0.5, 0.25), rng)
 
     def next_op(ctx: gen.Context) -> Op:
         op = client(ctx)
@@ -249,10 +249,10 @@ class Transacting:
 
     def __init__(self, rng: Random, change: str, **options: int) -> None:
         self._rng, self._change = rng, change
-        self._most_parts = option.count(options, "most_parts")
-        self._most_writes = option.count(options, "most_writes")
+        self._most_parts = option_parsers.count(options, "most_parts")
+        self._most_writes = option_parsers.count(options, "most_writes")
         self._new = count(1)
-        self._writes = {next(self._new): 0 for _ in option.keys(options)}
+        self._writes = {next(self._new): 0 for _ in option_parsers.keys(options)}
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next transaction."""
@@ -344,7 +344,7 @@ class Rest:
 
 def kafka(*, nodes: Sequence[NodeId], rng: Random, keys: int = 4) -> Workload:
     """Send messages to `keys` logs, and poll them; now and then take over others."""
-    logs = [str(key) for key in option.keys({"keys": keys})]
+    logs = [str(key) for key in option_parsers.keys({"keys": keys})]
     messages = count(1)
 
     def assign(ctx: gen.Context) -> Op:
@@ -399,13 +399,13 @@ def _with_availability(name: str) -> Callable[..., Workload]:
     def workload(
         *, nodes: Sequence[NodeId], rng: Random, availability: Any = 0, **options: Any
     ) -> Workload:
-        option.known(options, options_of(name))
+        option_parsers.known(options, options_of(name))
         built = _MAKERS[name](nodes=nodes, rng=rng, **options)
         if not availability:
             return built
         least = 1.0
         if availability != "total":
-            least = option.share({"availability": float(availability)}, "availability")
+            least = option_parsers.share({"availability": float(availability)}, "availability")
         return replace(built, checkers={**built.checkers, OkFraction.name: OkFraction(least)})
 
     return workload

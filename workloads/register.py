@@ -15,14 +15,14 @@ from typing import Any, Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.linearizable import Linearizable
+from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.register import CasRegister, Register
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import MS
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload, reads_of_every_key
-from weaklink.harness.op import OK, Op, invoke
-from weaklink.harness.plan import option
+from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.plan import option_parsers
 
 READ_MODES = ("plain", "sync")
 TRIES = 20  # of a final read, before it is given up
@@ -117,12 +117,12 @@ def cas_register(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Wor
 def _workload(
     name: str, nodes: Sequence[NodeId], rng: Random, options: Mapping[str, Any], cas: float
 ) -> Workload:
-    option.known(options, ("keys", "read_share", "read_mode", "spread", "readers"))
-    keys = option.keys(options, 5)
-    read = option.share(options, "read_share", 0.5)
+    option_parsers.known(options, ("keys", "read_share", "read_mode", "spread", "readers"))
+    keys = option_parsers.keys(options, 5)
+    read = option_parsers.share(options, "read_share", 0.5)
     client = Client(keys, Mix(read, (1 - read) * (1 - cas)), rng)
     ops: Any = Listening(client, gen.lift(client)) if cas else gen.lift(client)
-    if option.flag(options, "spread", False):
+    if option_parsers.flag(options, "spread", False):
         ops = gen.map(Spread(nodes), ops)
     ops, roles = with_readers(ops, options, keys, nodes, rng)
     model: Any = CasRegister() if cas else Register()
@@ -192,7 +192,7 @@ def with_readers(
     if not isinstance(value, dict) or set(value) != {"node", "threads"}:
         raise ValueError(f"readers: expected {{node: NAME, threads: NUMBER}}, got {value!r}")
     threads, node = (
-        option.count({"readers.threads": value["threads"]}, "readers.threads"),
+        option_parsers.count({"readers.threads": value["threads"]}, "readers.threads"),
         value["node"],
     )
     if not isinstance(node, str):

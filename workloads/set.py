@@ -10,13 +10,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.run.lost import Lost
+from weaklink.checker.run.lost_writes import Lost
 from weaklink.harness import generator as gen
-from weaklink.harness.clock import SECOND
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.op import OK, Op, invoke
-from weaklink.harness.plan import option
+from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 
 ROUNDS = 60  # of final reads, a second apart: so long may a replica take to catch up
@@ -60,9 +60,9 @@ def set_(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
     """Options: `keys` (1 set), `read_share` (0.1), and `duplicates` (false): whether an element may
     be there twice, as where something between client and store repeats requests. The final reads go
     to every node, until all show the same: what one lacks then is lost there. Raises ValueError."""
-    option.known(options, ("keys", "read_share", "duplicates"))
-    keys = option.keys(options, 1)
-    share = option.share(options, "read_share", 0.1)
+    option_parsers.known(options, ("keys", "read_share", "duplicates"))
+    keys = option_parsers.keys(options, 1)
+    share = option_parsers.share(options, "read_share", 0.1)
     elements = count(1)
 
     def next_op(ctx: gen.Context) -> Op:
@@ -79,5 +79,5 @@ def set_(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=gen.lift(next_op),
         movable=True,
         final=UntilAlike(tuple(reads), gen.retry(reads, TRIES, TRY_AGAIN)),
-        checkers={"lost": Lost(duplicates=option.flag(options, "duplicates", False))},
+        checkers={"lost": Lost(duplicates=option_parsers.flag(options, "duplicates", False))},
     )

@@ -14,18 +14,17 @@ from msgspec.structs import replace
 
 from weaklink.bugs import hunts
 from weaklink.bugs.hunts import Ledger, Tally
-from weaklink.harness import build
-from weaklink.harness.commands import load
-from weaklink.harness.commands.again import program
-from weaklink.harness.commands.crew import carry_out
-from weaklink.harness.commands.load import Flags
-from weaklink.harness.commands.terminal import say
+from weaklink.harness.base.errors import UserError, WorldError, nearest
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WRONG
+from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, Variant
-from weaklink.harness.error import UserError, WorldError, nearest
-from weaklink.harness.exit_code import EXIT_OK, EXIT_WRONG
-from weaklink.harness.explore import promising
-from weaklink.harness.plan.model import Plan
-from weaklink.harness.store import ask_inside
+from weaklink.harness.fuzz import promising
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner.plan_loader import Flags
+from weaklink.harness.runner.process_pool import carry_out
+from weaklink.harness.runner.repro_command import program
+from weaklink.harness.store.run_directory import ask_inside
 from weaklink.systems import BUGS as SYSTEM_BUGS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -167,8 +166,10 @@ class Job(Struct, frozen=True):
 
 def _plans_of(system: str) -> tuple[str, ...]:
     """The names of all bundled plans of a system, recipes' too."""
-    paths = load.of_system(system, [load.BUNDLED])
-    return tuple(sorted(str(path.relative_to(load.BUNDLED).with_suffix("")) for path in paths))
+    paths = plan_loader.of_system(system, [plan_loader.BUNDLED])
+    return tuple(
+        sorted(str(path.relative_to(plan_loader.BUNDLED).with_suffix("")) for path in paths)
+    )
 
 
 def _all_of(system: str, plans: Sequence[str]) -> dict[str, Planted]:
@@ -249,8 +250,7 @@ def _explored(job: Job, planted: Mapping[str, Planted], plans: Sequence[Plan]) -
 
 
 def _plan(name: str) -> Plan:
-    path = ROOT / "plans" / f"{name}.yaml"
-    return load.load_all([str(path)], Flags(driver="sim"))[0]
+    return plan_loader.load_all([str(plan_loader.bundled_plan(name))], Flags(driver="sim"))[0]
 
 
 def _run(work: Sequence[Job], folder: Path, state: str, jobs: int) -> Iterator[Row]:

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 
 from weaklink.bugs import craq_parts
 from weaklink.bugs.plant import INSIDE, Make, bug, harmless, node, slow
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import Effect, NodeId, Persist, Send
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
 from weaklink.harness.contracts.workload import Variant, changed
-from weaklink.harness.error import UserError
-from weaklink.harness.op import OK, Op
+from weaklink.harness.history.op import OK, Op
+from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.chain import Link
+from weaklink.systems.craq.cluster_config import Config, checked
 from weaklink.systems.craq.coordination import CONFIG, ElectedManager
-from weaklink.systems.craq.joining import Joining
-from weaklink.systems.craq.layout import Config, checked
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import (
     Ack,
@@ -39,7 +39,7 @@ from weaklink.systems.craq.message import (
     Write,
 )
 from weaklink.systems.craq.node import Node
-from weaklink.systems.craq.reading import Freshness, Reading
+from weaklink.systems.craq.read_path import Freshness, Reading
 from weaklink.systems.craq.store import Cell, Store
 
 

@@ -8,12 +8,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.contracts.protocol import Effect, NodeId, Persist, Send
-from weaklink.systems.craq.across import BUSY, Across
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.systems.craq.catch_up import Joining
+from weaklink.systems.craq.cluster_config import Config, Move, slot_of
 from weaklink.systems.craq.coordination import ElectedManager
-from weaklink.systems.craq.joining import Joining
-from weaklink.systems.craq.layout import Config, Move, slot_of
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import (
     ABORT,
@@ -34,11 +33,12 @@ from weaklink.systems.craq.message import (
     Vote,
     Write,
 )
-from weaklink.systems.craq.moving import Moving
 from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.operation import Outcome
-from weaklink.systems.craq.reading import Freshness, Reading
+from weaklink.systems.craq.read_path import Freshness, Reading
+from weaklink.systems.craq.shard_migration import Moving
 from weaklink.systems.craq.store import Cell, Handed, Store
+from weaklink.systems.craq.two_phase_commit import BUSY, Across
 
 # --- bugs: read modes, what a replica takes to be fresh enough, or no step back
 

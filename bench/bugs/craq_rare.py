@@ -10,12 +10,11 @@ from msgspec.structs import replace
 
 from weaklink.bugs.craq import manager
 from weaklink.bugs.plant import node, rare
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import Effect, NodeId
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import Effect, NodeId
 from weaklink.harness.contracts.workload import Variant
-from weaklink.systems.craq.across import Across
-from weaklink.systems.craq.joining import Joining
-from weaklink.systems.craq.layout import Layout
+from weaklink.systems.craq.catch_up import Joining
+from weaklink.systems.craq.cluster_config import Layout
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import (
     PREPARE,
@@ -29,8 +28,9 @@ from weaklink.systems.craq.message import (
 )
 from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.operation import transacted
-from weaklink.systems.craq.reading import Freshness, Reading, Tolerance
+from weaklink.systems.craq.read_path import Freshness, Reading, Tolerance
 from weaklink.systems.craq.store import Cell
+from weaklink.systems.craq.two_phase_commit import Across
 
 GRACE: Nanos = 200 * MS
 

@@ -21,10 +21,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.checker import INVALID, VALID
-from weaklink.harness.explore import drawn
-from weaklink.harness.outcome import RunResult
-from weaklink.harness.plan.model import Named, Plan
-from weaklink.harness.run import run_plan
+from weaklink.harness.fuzz import drawn
+from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.store.run_result import RunResult
 
 QUICK, MANY, FEW = 30, 10, 3  # a first hit under QUICK trials asks for MANY hunts, else FEW
 

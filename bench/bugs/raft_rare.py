@@ -13,11 +13,9 @@ from msgspec.structs import replace
 from weaklink.bugs.plant import INSIDE, machine, node, rare
 from weaklink.bugs.raft import planted
 from weaklink.bugs.raft_store import leasing
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import NodeId, Record
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import NodeId, Record
 from weaklink.harness.contracts.workload import Variant
-from weaklink.systems.raft.host import Host
-from weaklink.systems.raft.machine import Command, Done, Put, Value, Values
 from weaklink.systems.raft.message import (
     Appended,
     Entry,
@@ -40,6 +38,8 @@ from weaklink.systems.raft.raft import (
     Read,
     ReadRounds,
 )
+from weaklink.systems.raft.replicated_service import Host
+from weaklink.systems.raft.state_machine import Command, Done, Put, Value, Values
 from weaklink.systems.raft.store import Replica
 
 

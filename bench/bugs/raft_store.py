@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from weaklink.bugs.plant import Make, bug, harmless, machine, node
 from weaklink.bugs.raft import planted
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import Variant, changed
-from weaklink.systems.raft.machine import (
+from weaklink.systems.raft.message import Ask, Entry, Voted
+from weaklink.systems.raft.raft import Election, Leader, Lease, Raft
+from weaklink.systems.raft.state_machine import (
     APPEND,
     READ,
     Add,
@@ -22,8 +24,6 @@ from weaklink.systems.raft.machine import (
     Values,
     Window,
 )
-from weaklink.systems.raft.message import Ask, Entry, Voted
-from weaklink.systems.raft.raft import Election, Leader, Lease, Raft
 from weaklink.systems.raft.store import Replica, Write
 
 

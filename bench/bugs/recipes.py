@@ -10,17 +10,24 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness.client.composite_ops import Await, Do, Pipeline, Sleep
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, Variant, Workload
-from weaklink.harness.op import INFO, OK, WATCH, Op, fail, ok
-from weaklink.harness.recipe import Await, Do, Pipeline, Sleep
-from weaklink.workloads.recipes.barrier import Participant, places
-from weaklink.workloads.recipes.config import Answers, ReadyFile
-from weaklink.workloads.recipes.counter import Counter
-from weaklink.workloads.recipes.critical import AGAIN, ANY, Clients, Step, done, is_end
-from weaklink.workloads.recipes.election import Candidate
-from weaklink.workloads.recipes.list_append import Lists
-from weaklink.workloads.recipes.lock import ScalableLock
-from weaklink.workloads.recipes.queue import Line, Taking, number_of
+from weaklink.harness.history.op import INFO, OK, WATCH, Op, fail, ok
+from weaklink.workloads.zookeeper_recipes.barrier import Participant, places
+from weaklink.workloads.zookeeper_recipes.config import Answers, ReadyFile
+from weaklink.workloads.zookeeper_recipes.counter import Counter
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    AGAIN,
+    ANY,
+    Clients,
+    Step,
+    done,
+    is_end,
+)
+from weaklink.workloads.zookeeper_recipes.election import Candidate
+from weaklink.workloads.zookeeper_recipes.list_append import Lists
+from weaklink.workloads.zookeeper_recipes.lock import ScalableLock
+from weaklink.workloads.zookeeper_recipes.queue import Line, Taking, number_of
 
 
 class WatchLowest(ScalableLock):
@@ -426,7 +433,7 @@ def _unwatched(built: Workload) -> Workload:
 def _variant(
     breaks: str, kind: str, make: Callable[[Workload], Workload], *plans: str, by: str = ""
 ) -> Variant:
-    """A variant that these plans of plans/recipes/ hunt."""
+    """A variant that these plans of plans/zookeeper/recipes/ hunt."""
     return Variant(breaks, kind, make, tuple(f"recipes/{plan}" for plan in plans), caught_by=by)
 
 

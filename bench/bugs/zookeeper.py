@@ -13,12 +13,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.bugs.plant import Make, bug, harmless, machine, node
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Variant, changed
 from weaklink.systems.raft.message import Entry
 from weaklink.systems.zookeeper.client import Link
-from weaklink.systems.zookeeper.command import (
+from weaklink.systems.zookeeper.message import (
     Answer,
     Attach,
     Close,
@@ -33,8 +33,8 @@ from weaklink.systems.zookeeper.command import (
     Watch,
     session_id,
 )
-from weaklink.systems.zookeeper.machine import Answered, Machine, Session
 from weaklink.systems.zookeeper.server import Attached, Leading, Server, Waiting
+from weaklink.systems.zookeeper.state_machine import Answered, Machine, Session
 from weaklink.systems.zookeeper.znodes import Change, Part, Znode, Znodes, split
 
 

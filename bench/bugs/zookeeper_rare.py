@@ -10,15 +10,15 @@ from weaklink.bugs.plant import machine, node, rare
 from weaklink.bugs.raft import planted
 from weaklink.bugs.raft_rare import SameTokens
 from weaklink.bugs.zookeeper import links
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import Variant, changed
-from weaklink.harness.op import fail
+from weaklink.harness.history.op import fail
 from weaklink.systems.raft.message import index_of
 from weaklink.systems.raft.raft import Election, Leader
 from weaklink.systems.zookeeper.client import Link, ZooKeeperClient
-from weaklink.systems.zookeeper.command import Forward, Hello, Txn
-from weaklink.systems.zookeeper.machine import Answered, Machine, Session, _parts
+from weaklink.systems.zookeeper.message import Forward, Hello, Txn
 from weaklink.systems.zookeeper.server import Leading, Server
+from weaklink.systems.zookeeper.state_machine import Answered, Machine, Session, _parts
 
 
 class NearlyThere(Server):

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from typing import Any
 
-from weaklink.harness.clock import SECOND
+from weaklink.harness.base.durations import SECOND
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     COUNT,
@@ -27,10 +27,10 @@ from weaklink.papers.traffic import Traffic, measured
 
 SIZES = (3, 5, 7, 9)
 PLANS = {
-    "Raft": "claims/messages-raft",
-    "ZooKeeper-like": "claims/messages-zookeeper",
-    "chain": "claims/messages-chain",
-    "CRAQ": "claims/messages-craq",
+    "Raft": "messages-raft",
+    "ZooKeeper-like": "messages-zookeeper",
+    "chain": "messages-chain",
+    "CRAQ": "messages-craq",
 }
 COLOURS = {
     "Raft": plot.BLUE,
@@ -117,10 +117,10 @@ def _draw_messages(
 # --- one node ten times slower
 
 SLOW = {  # the plan, and the node that is slow in it
-    "chain": ("claims/slow-node-chain", "n2"),
-    "CRAQ": ("claims/slow-node-craq", "n2"),
-    "Raft": ("claims/slow-node-raft", "n3"),
-    "ZooKeeper-like": ("claims/slow-node-zookeeper", "n3"),
+    "chain": ("slow-node-chain", "n2"),
+    "CRAQ": ("slow-node-craq", "n2"),
+    "Raft": ("slow-node-raft", "n3"),
+    "ZooKeeper-like": ("slow-node-zookeeper", "n3"),
 }
 FACTORS = (1, 2, 5, 10, 20)
 COST_MS = 1.0  # of each message along the way, as the plans have it
@@ -172,15 +172,15 @@ def _draw_slow(lab: Lab, took: Mapping[tuple[str, int], float]) -> None:
 # --- CRAQ, Raft's key-value store and the ZooKeeper-like service with sync reads, one workload
 
 THREE = {
-    "CRAQ": "claims/three-craq",
-    "Raft": "claims/three-raft",
-    "ZooKeeper-like, sync": "claims/three-zookeeper",
+    "CRAQ": "three-craq",
+    "Raft": "three-raft",
+    "ZooKeeper-like, sync": "three-zookeeper",
 }
 THREE_COLOURS = dict(zip(THREE, (plot.ORANGE, plot.BLUE, plot.GREEN), strict=True))
 COUNTED = {  # the plan that counts its messages, and the change that makes its reads linearizable
-    "CRAQ": ("claims/messages-craq", ()),
-    "Raft": ("claims/messages-raft", ()),
-    "ZooKeeper-like, sync": ("claims/messages-zookeeper", ("workload.read_mode=sync",)),
+    "CRAQ": ("messages-craq", ()),
+    "Raft": ("messages-raft", ()),
+    "ZooKeeper-like, sync": ("messages-zookeeper", ("workload.read_mode=sync",)),
 }
 READ_SHARES = (100, 90, 50, 10, 0)  # per cent of reads
 ALONE = ("concurrency=1", "rate=50", "workload.keys=1", "workload.read_share=0.5")

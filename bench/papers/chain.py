@@ -6,9 +6,9 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from weaklink.harness.clock import SECOND
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import INVALID
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.papers.lab import (
     COUNT,
     LECTURE,
@@ -33,12 +33,11 @@ SIZES = (3, 5, 7)
 
 
 def _order(lab: Lab) -> Measurement:
-    runs = [lab.run("claims/chain-order", f"nodes={n}", trace=True) for n in SIZES]
+    runs = [lab.run("chain-order", f"nodes={n}", trace=True) for n in SIZES]
     passed = [_passes(run) for run in runs]
-    heads = [measured(lab, "claims/messages-chain", f"nodes={n}").of("n1") for n in SIZES]
+    heads = [measured(lab, "messages-chain", f"nodes={n}").of("n1") for n in SIZES]
     leaders = [
-        measured(lab, "claims/messages-raft", f"nodes={n}").most("Append", "Committed")
-        for n in SIZES
+        measured(lab, "messages-raft", f"nodes={n}").most("Append", "Committed") for n in SIZES
     ]
     reads = sum(count([run], "read") for run in runs)
     at_tail = sum(answered_by(run)[f"n{n}"] for run, n in zip(runs, SIZES, strict=True))
@@ -119,8 +118,8 @@ def _held(log: Sequence[Any]) -> set[str]:
 
 
 def _reads(lab: Lab) -> Measurement:
-    craq = lab.run("claims/craq-reads", trace=True)
-    plain = lab.run("claims/craq-reads", "system.apportioned=false", trace=True)
+    craq = lab.run("craq-reads", trace=True)
+    plain = lab.run("craq-reads", "system.apportioned=false", trace=True)
     stormy = [
         run
         for plan in ("craq-partition", "craq-hot-keys", "craq-storm")
@@ -128,7 +127,7 @@ def _reads(lab: Lab) -> Measurement:
     ]
     shares = _shares(craq)
     at_tail = _shares(plain)
-    alone = measured(lab, "claims/messages-craq", "workload.read_share=1")
+    alone = measured(lab, "messages-craq", "workload.read_share=1")
     return Measurement(
         paper="any replica answers, and still linearizably; read throughput grows with the chain",
         ours=f"reads answered by head, middle, tail: CRAQ {_percent(shares)}, plain chain "
@@ -199,7 +198,7 @@ TRANSACTIONS = ("shard-txn", "shard-txn-move")
 
 
 def _sharding(lab: Lab) -> Measurement:
-    own, others = _answers(lab.run("claims/shards", trace=True))
+    own, others = _answers(lab.run("shards", trace=True))
     rates = [_rate(lab, chains) for chains in (1, 2, 4)]
     moved = [run for plan in MOVES for run in lab.runs(plan, seeds=SEEDS)]
     across = [run for plan in TRANSACTIONS for run in lab.runs(plan, seeds=SEEDS)]
@@ -255,7 +254,7 @@ def _answers(run: Run) -> tuple[Counter[int], int]:
 
 def _rate(lab: Lab, chains: int) -> float:
     changes = (f"nodes={3 * chains}", f"system.chains={chains}")
-    run = lab.run("claims/shards-throughput", *changes, judged=False)
+    run = lab.run("shards-throughput", *changes, judged=False)
     assert not run.violated, run.violated
     return per_second(run, "", Window(2 * SECOND, run.plan.time_limit))
 
@@ -266,7 +265,7 @@ CLAIMS = (
         LECTURE,
         "lectures 8; Chain Replication 2",
         "Writes go from the head to the tail, which commits and answers; the head sends each once.",
-        ("claims/chain-order", "claims/messages-chain", "claims/messages-raft"),
+        ("chain-order", "messages-chain", "messages-raft"),
         _order,
     ),
     Claim(
@@ -282,7 +281,7 @@ CLAIMS = (
         LECTURE,
         "lectures 10; CRAQ 2.3",
         "Any replica of CRAQ answers reads, and the result is still linearizable.",
-        ("claims/craq-reads", "craq-partition", "craq-hot-keys", "craq-storm"),
+        ("craq-reads", "craq-partition", "craq-hot-keys", "craq-storm"),
         _reads,
     ),
     Claim(
@@ -298,7 +297,7 @@ CLAIMS = (
         LECTURE,
         "lectures 12; CRAQ 3",
         "Many chains, keys assigned by the configuration manager.",
-        ("claims/shards", "claims/shards-throughput", *MOVES, *TRANSACTIONS),
+        ("shards", "shards-throughput", *MOVES, *TRANSACTIONS),
         _sharding,
     ),
 )

@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     FIGURE,
@@ -31,7 +31,7 @@ QUERY, UPDATE, FORWARD, MESSAGE = 5, 50, 20, 1
 
 
 def _latency(lab: Lab) -> Measurement:
-    took = {n: _took(lab.run("claims/cr-latency", f"nodes={n}")) for n in (2, 3, 10)}
+    took = {n: _took(lab.run("cr-latency", f"nodes={n}")) for n in (2, 3, 10)}
     reads, writes = ({n: times[f] for n, times in took.items()} for f in ("read", "write"))
     return Measurement(
         paper="t = 3: an update takes 94 ms, a query 7 ms",
@@ -68,9 +68,9 @@ def _ms(times: Counter[Nanos]) -> str:
 SHARES = (0, 5, 10, 15, 20, 30, 50, 75, 100)  # per cent of updates
 SIZES = (2, 3, 10)
 SYSTEMS = {
-    "chain": ("claims/cr-throughput-chain", plot.BLUE, "chain"),
-    "primary": ("claims/cr-throughput-primary", plot.RED, "primary/backup"),
-    "weak": ("claims/cr-throughput-weak", plot.GREEN, "weak chain"),
+    "chain": ("cr-throughput-chain", plot.BLUE, "chain"),
+    "primary": ("cr-throughput-primary", plot.RED, "primary/backup"),
+    "weak": ("cr-throughput-weak", plot.GREEN, "weak chain"),
 }
 TENTH = {"primary": 10}  # times as fast as the paper's; see the plan
 
@@ -175,10 +175,7 @@ SEEDS = range(1, 6)
 
 def _outage(lab: Lab) -> Measurement:
     measured = [
-        {
-            place: _steps(lab.run(f"claims/cr-outage-{place}", seed=seed, trace=True))
-            for place in PAPER
-        }
+        {place: _steps(lab.run(f"cr-outage-{place}", seed=seed, trace=True)) for place in PAPER}
         for seed in SEEDS
     ]
     every = [_waits(steps) for steps in measured]
@@ -282,7 +279,7 @@ CLAIMS = (
         FIGURE,
         "Chain Replication 5.1",
         "What an update and a query take in a chain of three, alone.",
-        ("claims/cr-latency",),
+        ("cr-latency",),
         _latency,
     ),
     Claim(
@@ -290,7 +287,7 @@ CLAIMS = (
         FIGURE,
         "Chain Replication 3, 4",
         "How long clients wait once the master has decided that a server is lost.",
-        tuple(f"claims/cr-outage-{place}" for place in PAPER),
+        tuple(f"cr-outage-{place}" for place in PAPER),
         _outage,
     ),
     Claim(

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import msgspec
 
-from weaklink.harness.commands.crew import carry_out
-from weaklink.harness.commands.terminal import say
-from weaklink.harness.error import UserError
-from weaklink.harness.exit_code import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
-from weaklink.harness.progress import counted
-from weaklink.harness.store import ask_inside, write_whole
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
+from weaklink.harness.cli.progress import counted
+from weaklink.harness.cli.terminal import say
+from weaklink.harness.runner.process_pool import carry_out
+from weaklink.harness.store.run_directory import ask_inside, write_whole
 from weaklink.papers import page
 from weaklink.papers.lab import Claim, Lab, Row, row
 from weaklink.papers.registry import CLAIMS, chosen, in_order_of_work

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from weaklink.harness.clock import MS, SECOND
-from weaklink.harness.history import Call
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.history.history import Call
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     FIGURE,
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # --- figure 5: reads grow with the chain, writes do not
 
-THROUGHPUT = "claims/craq-throughput"
+THROUGHPUT = "craq-throughput"
 LENGTHS = (3, 5, 7)
 WINDOW = Window(100 * MS, 400 * MS)
 ONLY_WRITERS = 50
@@ -94,7 +94,7 @@ def _bars(axes: Axes, what: str, paper: Mapping[str, float], ours: Mapping[str, 
 
 # --- figures 6 and 8: reads, clean and dirty, as writes to the same object rise
 
-MIXED = "claims/craq-mixed"
+MIXED = "craq-mixed"
 RATES = (0, 10, 25, 50, 100, 150, 200, 250)  # writes a second
 PLAIN_RATES = (0, 100, 250)
 ALONE, SATURATED, PLAIN_READS = 59_882, 39_873, 20_430  # the paper's reads a second
@@ -209,10 +209,10 @@ def _draw_mixed(lab: Lab, ours: list[Point], plain: list[Point]) -> None:
 
 # --- figure 9: how long clean reads, dirty reads and writes take
 
-LATENCY = "claims/craq-latency"
+LATENCY = "craq-latency"
 LATENCY_LENGTHS = (3, 6)
 LATENCY_WINDOW = Window(50 * MS, 1 * SECOND)
-LIVE_PLAN = "claims/craq-latency-live"
+LIVE_PLAN = "craq-latency-live"
 LIVE_WINDOW = Window(1 * SECOND, 3 * SECOND)
 CLEAN, DIRTY, WRITE3, WRITE6 = "clean read", "dirty read", "write, chain of 3", "write, chain of 6"
 PAPER_MS = {CLEAN: 0.49, DIRTY: 0.98, WRITE3: 2.05, WRITE6: 4.51}  # medians in ms
@@ -318,7 +318,7 @@ def _draw_latency(lab: Lab, calls: dict[str, list[Call]]) -> None:
 
 # --- figures 10 to 12: what a lost node costs, reads and writes, until it is back
 
-FAILURE = "claims/craq-failure"
+FAILURE = "craq-failure"
 READERS, WRITERS = 30, 8  # at each node, and in all; as in the plan
 LOST, BACK, END = 2, 4, 6  # seconds; as in the plan
 BEFORE, WITHOUT, AFTER = (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statistics import median
 
-from weaklink.harness.clock import MS, SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import INVALID
 from weaklink.papers import plot
 from weaklink.papers.lab import LECTURE, SIMULATION, Claim, Lab, Measurement, Run, all_say, count
@@ -13,10 +13,10 @@ SEEDS = range(1, 11)
 SLOW_FROM, SLOW_UNTIL = 5 * SECOND, 15 * SECOND  # as the plans have it
 DELAY_MS = 50.0
 SLOW = {
-    "chain": "claims/slow-replica-chain",
-    "CRAQ": "claims/slow-replica-craq",
-    "Raft": "claims/slow-replica-raft",
-    "ZooKeeper-like": "claims/slow-replica-zookeeper",
+    "chain": "slow-replica-chain",
+    "CRAQ": "slow-replica-craq",
+    "Raft": "slow-replica-raft",
+    "ZooKeeper-like": "slow-replica-zookeeper",
 }
 COLOURS = (plot.RED, plot.ORANGE, plot.BLUE, plot.GREEN)
 

@@ -17,22 +17,25 @@ from typing import Any, cast
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness import build, generator as gen
-from weaklink.harness.build import load_plan
-from weaklink.harness.clock import MS, SECOND, Nanos
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import INVALID, VALID
 from weaklink.harness.contracts.driver import Ending
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System
-from weaklink.harness.history import Call, History, load_jsonl
-from weaklink.harness.interpreter import Interpreter
-from weaklink.harness.op import NEMESIS, OK, Op
-from weaklink.harness.outcome import Judged, judge
-from weaklink.harness.plan.model import Plan
-from weaklink.harness.run import check_all, run_plan
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.history import Call, History, load_jsonl
+from weaklink.harness.history.op import NEMESIS, OK, Op
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner import build
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.run import check_all, run_plan
+from weaklink.harness.store.run_result import Judged, judge
 from weaklink.papers.trace import Trace, Traced
 
 ROOT = Path(__file__).resolve().parents[2]
+PLANS = ROOT / "bench" / "papers" / "plans"
 
 
 class Run(Struct, frozen=True):
@@ -80,7 +83,7 @@ class Lab:
 
     def plan(self, name: str, *sets: str) -> Plan:
         """A bundled plan by its name below plans/, changed as by --set."""
-        return load_plan(ROOT / "plans" / f"{name}.yaml", sets)
+        return load_plan(plan_file(name), sets)
 
     def run(
         self,
@@ -333,3 +336,9 @@ def median_ms(calls: list[Call]) -> float:
         call.completion.time - call.invoke.time for call in calls if call.completion is not None
     ]
     return median(lasted) / MS if lasted else float("nan")
+
+
+def plan_file(name: str) -> Path:
+    """Return the path of a paper reproduction plan, or else of the bundled plan with this name."""
+    path = PLANS / f"{name}.yaml"
+    return path if path.exists() else bundled_plan(name)

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.fault_interval import intervals
+from weaklink.harness.analysis.fault_intervals import intervals
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     FIGURE,
@@ -30,7 +30,7 @@ LONG: Nanos = 2 * SECOND  # a stall is to be shorter; detection and lease take 0
 
 
 def _chain(lab: Lab) -> Measurement:
-    run = lab.live("claims/live-kill")
+    run = lab.live("live-kill")
     stalls = run.judged["availability"].data["without_ok"]
     places = [f"kill {place}" for place in ("head", "middle", "tail")]
     _draw(lab, "live-kill.png", run, {"reads": ("read",), "writes": ("write",)})
@@ -61,7 +61,7 @@ def _chain(lab: Lab) -> Measurement:
 
 # --- one slow replica
 
-SLOW = {"chain": "claims/slow-replica-chain", "Raft": "claims/slow-replica-raft"}
+SLOW = {"chain": "slow-replica-chain", "Raft": "slow-replica-raft"}
 SHORT = ("time_limit=8s", "recovery=1s", "nemesis.0.at=3s", "nemesis.0.for=4s")
 
 
@@ -96,7 +96,7 @@ WRITES = ("create", "delete", "setData")
 
 
 def _zookeeper(lab: Lab) -> Measurement:
-    run = lab.live("claims/live-zookeeper")
+    run = lab.live("live-zookeeper")
     faults = {fault.target: fault for fault in intervals(run.history) if fault.kind == "kill"}
     _draw(lab, "live-zookeeper.png", run, {"reads": READS, "writes": WRITES})
     before = _rate(run, SECOND, 3 * SECOND)
@@ -185,7 +185,7 @@ CLAIMS = (
         FIGURE,
         "Chain Replication 5.3; CRAQ figures 10-12",
         "Head, middle and tail are killed under load: reads go on, writes stall and return.",
-        ("claims/live-kill",),
+        ("live-kill",),
         _chain,
         live=True,
     ),
@@ -203,7 +203,7 @@ CLAIMS = (
         FIGURE,
         "ZooKeeper figure 8",
         "Throughput of real servers while a follower and the leader fail.",
-        ("claims/live-zookeeper",),
+        ("live-zookeeper",),
         _zookeeper,
         live=True,
     ),

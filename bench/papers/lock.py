@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.recipes.herd import messages
+from weaklink.checker.zookeeper_recipes.herd import messages
 from weaklink.papers import plot
 from weaklink.papers.lab import COUNT, FIGURE, Claim, Lab, Measurement
 
 SIZES = (10, 30, 100, 300, 1000)
 MANY = 1000  # clients for whom one server must do: what they send and hear is the same
-PLANS = {"simple": "claims/lock-simple", "scalable": "claims/lock-scalable"}
+PLANS = {"simple": "lock-simple", "scalable": "lock-scalable"}
 PAPER = {"simple": {100: 15_050, 1000: 1_500_500}, "scalable": {100: 597, 1000: 5_997}}
 COLOURS = {"simple": plot.RED, "scalable": plot.BLUE}
 FORMULAS = {"simple": "1.5 n² + 0.5 n", "scalable": "6 n − 3"}

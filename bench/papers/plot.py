@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from weaklink.harness.report.canvas import drawing, figure
-from weaklink.harness.report.colour import INK, SOFT
+from weaklink.harness.report.plots.canvas import drawing, figure
+from weaklink.harness.report.plots.palette import INK, SOFT
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

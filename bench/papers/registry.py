@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.error import UserError, nearest
+from weaklink.harness.base.errors import UserError, nearest
 from weaklink.papers import (
     beside,
     chain,

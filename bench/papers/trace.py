@@ -12,10 +12,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.clock import Nanos
-from weaklink.harness.contracts.protocol import ClientCore, Core, Dump, Effect, NodeId, Send
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.state_machine import ClientCore, Core, Dump, Effect, NodeId, Send
 from weaklink.harness.contracts.system import Invariants, System
-from weaklink.harness.op import Op
+from weaklink.harness.history.op import Op
 
 
 class Passed(Struct, frozen=True, gc=False):

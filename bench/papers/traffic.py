@@ -9,8 +9,8 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.papers.lab import Lab, Run
 from weaklink.papers.trace import Passed
 

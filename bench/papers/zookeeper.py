@@ -27,7 +27,7 @@ def _reads(lab: Lab) -> Measurement:
     def of(share: int) -> list[str]:
         return [f"workload.read_share={share}"]
 
-    plan = "claims/messages-zookeeper"
+    plan = "messages-zookeeper"
     reads = [measured(lab, plan, f"nodes={n}", *of(1)) for n in SIZES]
     writes = [measured(lab, plan, f"nodes={n}", *of(0)) for n in SIZES]
     behind = lab.runs("zookeeper-stale-reads", seeds=SEEDS)
@@ -85,7 +85,7 @@ def _sync(lab: Lab) -> Measurement:
     old = [sum(len(stale(run)) for run in runs) for runs in (plain, synced, stormy)]
     seen = [count(runs, "read") for runs in (plain, synced, stormy)]
     price = [
-        measured(lab, "claims/messages-zookeeper", "workload.read_share=1", f"workload.{mode}").all
+        measured(lab, "messages-zookeeper", "workload.read_share=1", f"workload.{mode}").all
         for mode in ("read_mode=plain", "read_mode=sync")
     ]
     return Measurement(
@@ -178,7 +178,7 @@ CLAIMS = (
         "lectures 2; ZooKeeper 4.4, 5.1",
         "All writes go through the leader and are linearizable; any replica answers reads from its "
         "own state.",
-        ("claims/messages-zookeeper", "zookeeper-stale-reads", "zookeeper-guarantee"),
+        ("messages-zookeeper", "zookeeper-stale-reads", "zookeeper-guarantee"),
         _reads,
     ),
     Claim(
@@ -194,7 +194,7 @@ CLAIMS = (
         LECTURE,
         "lectures 4; ZooKeeper 2.3, 4.4",
         "sync then read is fresh, at the price of a leader round.",
-        ("zookeeper-stale-reads", "zookeeper-sync-reads", "claims/messages-zookeeper"),
+        ("zookeeper-stale-reads", "zookeeper-sync-reads", "messages-zookeeper"),
         _sync,
     ),
     Claim(

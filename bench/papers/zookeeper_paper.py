@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from math import log
 
-from weaklink.harness.clock import MS, SECOND
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     FIGURE,
@@ -23,7 +23,7 @@ from weaklink.papers.lab import (
 
 # --- table 1 and figure 5: operations a second by the share of reads
 
-THROUGHPUT = "claims/zookeeper-throughput"
+THROUGHPUT = "zookeeper-throughput"
 SIZES = (3, 5, 7, 9, 13)
 SHARES = (0.0, 0.3, 0.6, 0.8, 0.9, 0.95, 1.0)
 WINDOW = Window(120 * MS, 220 * MS)
@@ -149,7 +149,7 @@ def _draw_throughput(lab: Lab, curves: Mapping[int, Curve], own: Mapping[int, Cu
 
 # --- figure 8: throughput while a follower and then the leader are lost
 
-FAILURE = "claims/zookeeper-failure"
+FAILURE = "zookeeper-failure"
 SERVERS = 5
 FOLLOWER, LEADER, GONE, END = 1, 3, 1, 5  # seconds: when each is lost, for how long, and the end
 BEFORE = Window(500 * MS, FOLLOWER * SECOND)

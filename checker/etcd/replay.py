@@ -17,16 +17,15 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.etcd.finding import HEADLINES, Finding, change, held, quoted, told
-from weaklink.checker.etcd.store import Change, Effect, Store, agrees, hashed
-from weaklink.checker.etcd.timeline import NEVER, Timeline
+from weaklink.checker.base.violation import result_of
+from weaklink.checker.etcd.model import Change, Effect, Store, agrees, hashed
+from weaklink.checker.etcd.revision_order import NEVER, Timeline
+from weaklink.checker.etcd.violation import HEADLINES, Finding, change, held, quoted, told
 from weaklink.checker.etcd.watch import EVERYTHING, Told
-from weaklink.checker.violation import result_of
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Budget, Result
-from weaklink.harness.error import UserError
-from weaklink.harness.gc_paused import gc_paused
-from weaklink.harness.history import History
-from weaklink.harness.readers.etcd import (
+from weaklink.harness.history.formats.etcd import (
     DELETE,
     PUT,
     Done,
@@ -39,6 +38,7 @@ from weaklink.harness.readers.etcd import (
     Txn,
     of_history,
 )
+from weaklink.harness.history.history import History
 
 LOOK_EVERY = 256  # steps, at the budget
 

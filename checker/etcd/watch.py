@@ -14,9 +14,9 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from weaklink.checker.etcd.finding import Finding, change, held, quoted
-from weaklink.checker.etcd.store import Change, Effect, agrees, hashed
-from weaklink.harness.readers.etcd import PUT, Event, Report, Watched
+from weaklink.checker.etcd.model import Change, Effect, agrees, hashed
+from weaklink.checker.etcd.violation import Finding, change, held, quoted
+from weaklink.harness.history.formats.etcd import PUT, Event, Report, Watched
 
 Log = Sequence[tuple[Change, ...]]
 Sight = tuple[Watched, frozenset[Effect]]  # all that a watch of these keys saw of a revision

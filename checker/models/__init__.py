@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.models import kv, lock, number, queue, register
+from weaklink.checker.models import collections, counter, kv, lock, register
 
 MODELS: dict[str, Any] = {
     model.name: model
@@ -16,13 +16,13 @@ MODELS: dict[str, Any] = {
         kv.Kv,
         kv.KvAppend,
         kv.MultiKv,
-        queue.AppendList,
-        queue.Set,
-        queue.FifoQueue,
-        queue.Stack,
-        queue.PriorityQueue,
-        number.Counter,
-        number.UniqueIds,
+        collections.AppendList,
+        collections.Set,
+        collections.FifoQueue,
+        collections.Stack,
+        collections.PriorityQueue,
+        counter.Counter,
+        counter.UniqueIds,
         lock.Mutex,
         lock.OwnerMutex,
         lock.ReentrantMutex,

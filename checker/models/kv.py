@@ -6,7 +6,7 @@ import re
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from weaklink.checker.model import (
+from weaklink.checker.models.base import (
     BLIND,
     OBSERVER,
     UNKNOWN,
@@ -18,10 +18,10 @@ from weaklink.checker.model import (
     same,
     tag,
 )
-from weaklink.checker.models.number import Counter, is_same_number
-from weaklink.checker.models.queue import AppendList
+from weaklink.checker.models.collections import AppendList
+from weaklink.checker.models.counter import Counter, is_same_number
 from weaklink.checker.models.register import CasRegister, is_pair, refused_cas
-from weaklink.harness import wording
+from weaklink.harness.history import formatting
 
 
 class KvAppend(Model):
@@ -275,7 +275,7 @@ class Many(Model):
     def show(self, state: Any) -> str:
         """The keys that differ from what they were at first."""
         shown = super().show
-        parts = [f"{wording.value(key)} = {shown(one)}" for key, one in state.held.items()]
+        parts = [f"{formatting.value(key)} = {shown(one)}" for key, one in state.held.items()]
         return "{" + ", ".join(sorted(parts)) + "}" if parts else "as at first"
 
     def parts(self, f: str, value: Any, result: Any) -> list[Part]:

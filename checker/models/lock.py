@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.model import UNKNOWN, UPDATE, FrozenMap, Model
-from weaklink.harness import wording
+from weaklink.checker.models.base import UNKNOWN, UPDATE, FrozenMap, Model
+from weaklink.harness.history import formatting
 
 
 class _Lock(Model):
@@ -232,7 +232,7 @@ class Semaphore(_Lock):
 
 
 def _held(owner: tuple[Any]) -> str:
-    return "free" if owner == (None,) else f"held by {wording.value(owner[0])}"
+    return "free" if owner == (None,) else f"held by {formatting.value(owner[0])}"
 
 
 def holder(value: Any, result: Any) -> Any:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from weaklink.checker.model import BLIND, OBSERVER, UNKNOWN, UPDATE, Head, Model, freeze, same
-from weaklink.harness import wording
+from weaklink.checker.models.base import BLIND, OBSERVER, UNKNOWN, UPDATE, Head, Model, freeze, same
+from weaklink.harness.history import formatting
 
 
 class Register(Model):
@@ -159,7 +159,7 @@ class VersionedRegister(Model):
 
     def show(self, state: Any) -> str:
         """ "7 at version 2"."""
-        return f"{wording.value(state[0])} at version {state[1]}"
+        return f"{formatting.value(state[0])} at version {state[1]}"
 
 
 def may_answer(state: Any, answer: Any) -> bool:

@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any
 
-from weaklink.checker.calls import grouped
-from weaklink.checker.run.served import ANYWHERE, Clients, not_served_again
-from weaklink.checker.violation import Rule, Violation, result_of
-from weaklink.harness.clock import SECOND, Nanos, duration, show
+from weaklink.checker.base.op_queries import grouped
+from weaklink.checker.base.violation import Rule, Violation, result_of
+from weaklink.checker.run.recovery import ANYWHERE, Clients, not_served_again
+from weaklink.harness.analysis.fault_intervals import intervals
+from weaklink.harness.analysis.outages import Outage, Stall, outages, stalls
+from weaklink.harness.base.durations import SECOND, Nanos, duration, show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
-from weaklink.harness.fault_interval import intervals
-from weaklink.harness.history import History
-from weaklink.harness.outage import Outage, Stall, outages, stalls
+from weaklink.harness.history.history import History
 
 PATIENCE = 5 * SECOND  # for a system to serve clients again, at least
 

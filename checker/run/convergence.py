@@ -7,12 +7,12 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.calls import grouped
-from weaklink.checker.violation import Rule, Violation, result_of
-from weaklink.harness import wording
+from weaklink.checker.base.op_queries import grouped
+from weaklink.checker.base.violation import Rule, Violation, result_of
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
-from weaklink.harness.contracts.protocol import Dump, NodeId, alike
-from weaklink.harness.history import History
+from weaklink.harness.contracts.state_machine import Dump, NodeId, alike
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import History
 
 ABSENT = object()
 
@@ -103,9 +103,11 @@ def _differences(dumps: Mapping[NodeId, Dump], one: NodeId, other: NodeId) -> st
     keys = [key for key in {**a, **b} if a.get(key, ABSENT) != b.get(key, ABSENT)]
     if not keys:
         return ""
-    held = [(key, wording.value(a.get(key)), wording.value(b.get(key))) for key in keys]
+    held = [(key, formatting.value(a.get(key)), formatting.value(b.get(key))) for key in keys]
     differences = [f"{key} ({this} at {one}, {that} at {other})" for key, this, that in held]
-    return f"; {len(differences):,} of {len({**a, **b}):,} keys differ: {wording.few(differences)}"
+    return (
+        f"; {len(differences):,} of {len({**a, **b}):,} keys differ: {formatting.few(differences)}"
+    )
 
 
 def _by_key(state: Any) -> dict[str, Any]:
@@ -119,7 +121,7 @@ def _by_key(state: Any) -> dict[str, Any]:
     if not isinstance(state, (list, tuple)):
         return {}
     rows = [row for row in state if isinstance(row, (list, tuple)) and len(row) > 1]
-    return {wording.value(row[0]): row[1] if len(row) == 2 else row[1:] for row in rows}
+    return {formatting.value(row[0]): row[1] if len(row) == 2 else row[1:] for row in rows}
 
 
 def _answering(history: History) -> set[NodeId]:

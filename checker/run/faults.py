@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from weaklink.harness.analysis.fault_intervals import Event, events
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
 from weaklink.harness.contracts.nemesis import kind_of
-from weaklink.harness.fault_interval import Event, events
-from weaklink.harness.history import History
+from weaklink.harness.history.history import History
 
 INSTALLED = "installed"
 

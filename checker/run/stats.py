@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import UNSET
 
-from weaklink.checker.calls import grouped, tally
-from weaklink.checker.violation import result_of
+from weaklink.checker.base.op_queries import grouped, tally
+from weaklink.checker.base.violation import result_of
 from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.history import Call, History
-from weaklink.harness.op import OK
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import OK
 
 OPEN = "open"  # never completed
 

@@ -10,20 +10,27 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit
-from weaklink.checker.fewest import fewest
+from weaklink.checker.base.minimize import fewest
+from weaklink.checker.base.op_queries import Unfit
+from weaklink.checker.base.violation import DRAWN, Violation, result_of, with_others
+from weaklink.checker.transactions.cycle_proof import Proof
 from weaklink.checker.transactions.explanation import Explanation
-from weaklink.checker.transactions.judge import Verdict, judge, judge_all
-from weaklink.checker.transactions.level import KEYS, LEVELS, STRICT, Level, implied, level as named
-from weaklink.checker.transactions.observed import BREAKS, Flaw, Observed, observed, sifted
-from weaklink.checker.transactions.parts import Parts, key_by_key, parts, starting
-from weaklink.checker.transactions.proof import Proof
-from weaklink.checker.violation import DRAWN, Violation, result_of, with_others
-from weaklink.harness import wording
+from weaklink.checker.transactions.isolation_levels import (
+    KEYS,
+    LEVELS,
+    STRICT,
+    Level,
+    implied,
+    level as named,
+)
+from weaklink.checker.transactions.micro_ops import Parts, key_by_key, parts, starting
+from weaklink.checker.transactions.reads_from import BREAKS, Flaw, Observed, observed, sifted
+from weaklink.checker.transactions.solver import Verdict, judge, judge_all
+from weaklink.harness.base.errors import nearest
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst
-from weaklink.harness.error import nearest
-from weaklink.harness.history import History
-from weaklink.harness.op import FAIL, OK, TYPES
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, OK, TYPES
 
 STRICTEST = STRICT.name  # the level that is asked for where none is named
 WAYS = 200  # ways that are tried to take the reads that may be of a first value
@@ -218,7 +225,7 @@ def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:
     if unwritten and not asked.over_lists and not asked.first:
         keys = asked.key[unwritten]
         nulls = asked.is_read & (asked.value == 0)
-        seen = {(asked.key[read], wording.value(asked.told(read))) for read in unwritten}
+        seen = {(asked.key[read], formatting.value(asked.told(read))) for read in unwritten}
         over = asked.is_write & (asked.ret[asked.txn] < asked.call[asked.txn[unwritten[0]]])
         is_refuted = keys[0] in asked.key[over] or np.isin(keys, asked.key[nulls]).any()
         if len(seen) == len(set(keys)) and not is_refuted:

@@ -14,14 +14,14 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.calls import name_of, when_over
-from weaklink.checker.transactions.level import REPEATABLE, SERIALIZABLE, Level
-from weaklink.checker.transactions.observed import BREAKS, Flaw
-from weaklink.checker.transactions.parts import Parts
-from weaklink.checker.transactions.proof import Proof, Step
-from weaklink.checker.violation import Rule, Violation, edge
-from weaklink.harness import wording
-from weaklink.harness.clock import show
+from weaklink.checker.base.op_queries import name_of, when_over
+from weaklink.checker.base.violation import Rule, Violation, edge
+from weaklink.checker.transactions.cycle_proof import Proof, Step
+from weaklink.checker.transactions.isolation_levels import REPEATABLE, SERIALIZABLE, Level
+from weaklink.checker.transactions.micro_ops import Parts
+from weaklink.checker.transactions.reads_from import BREAKS, Flaw
+from weaklink.harness.base.durations import show
+from weaklink.harness.history import formatting
 
 MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
 MOST_SHOWN = 6  # elements of a list, the newest
@@ -291,7 +291,7 @@ class Explanation:
         return self._key(min(key for key in keys if self._wrote(step.target, key)))
 
     def _key(self, key: int) -> str:
-        return wording.value(self._parts.names[key])
+        return formatting.value(self._parts.names[key])
 
     def _name(self, txn: int) -> str:
         return self._named.setdefault(txn, f"T{len(self._named) + 1}")
@@ -306,14 +306,14 @@ def _value(value: Any, *places: int) -> str:
     ('[.. 2, 3, 4 ..]', '[.. 2 .. 17 ..]')
     """
     if not isinstance(value, (list, tuple)):
-        return "null" if value is None else wording.value(value)
+        return "null" if value is None else formatting.value(value)
     if len(value) <= MOST_SHOWN:
-        return f"[{', '.join(map(wording.value, value))}]"
+        return f"[{', '.join(map(formatting.value, value))}]"
     first, last = (
         (min(places), max(places)) if places else (len(value) - MOST_SHOWN, len(value) - 1)
     )
     if last - first >= MOST_SHOWN:
-        shown = f"{wording.value(value[first])} .. {wording.value(value[last])}"
+        shown = f"{formatting.value(value[first])} .. {formatting.value(value[last])}"
     else:
-        shown = ", ".join(map(wording.value, value[first : last + 1]))
+        shown = ", ".join(map(formatting.value, value[first : last + 1]))
     return f"[{'.. ' if first else ''}{shown}{' ..' if last < len(value) - 1 else ''}]"

@@ -11,11 +11,11 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.calls import Unfit, answered, by_end, grouped
-from weaklink.checker.violation import Rule, Violation, edge, who
-from weaklink.checker.workloads.judge import KeyByKey, OfKey, shown
-from weaklink.harness import wording
-from weaklink.harness.history import Call, History
+from weaklink.checker.base.op_queries import Unfit, answered, by_end, grouped
+from weaklink.checker.base.violation import Rule, Violation, edge, who
+from weaklink.checker.workloads.independent import KeyByKey, OfKey, shown
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import Call, History
 
 ACCOUNT, NULL, TOTAL, NEGATIVE = "unexpected-key", "nil-balance", "wrong-total", "negative-value"
 KINDS = {  # the name of the rule, and the field in which Jepsen reports the detail
@@ -98,7 +98,7 @@ def _balances(read: Call) -> dict[str, int | None]:
     if isinstance(value, (list, tuple)):
         value = _by_account(value)
     if not isinstance(value, dict) or not {int, type(None)}.issuperset(map(type, value.values())):
-        why = f"a read returns whole numbers by account, not {wording.value(read.result)}"
+        why = f"a read returns whole numbers by account, not {formatting.value(read.result)}"
         raise Unfit(why, read.last.index)
     return {str(account): balance for account, balance in value.items()}
 
@@ -159,10 +159,10 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
     halves = _fitting(error, total, calls) if error.type == TOTAL else []
     text = f"{who(read)} read {error.found}"
     if halves:
-        names = ", ".join(f"{who(half)}'s {wording.value(half.invoke.value)}" for half in halves)
+        names = ", ".join(f"{who(half)}'s {formatting.value(half.invoke.value)}" for half in halves)
         text += f"; it may have seen half of a transfer: {names}"
     if more:
-        text += f" (and {wording.several(more, 'more read')})"
+        text += f" (and {formatting.several(more, 'more read')})"
     edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
     edges += [edge(read, half, "unseen", "the other before it") for half in halves]
     rule = Rule(KINDS[error.type][0], f"a read of the accounts found {error.found}")

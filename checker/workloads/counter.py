@@ -6,11 +6,11 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 
-from weaklink.checker.calls import answered, by_end
-from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import KeyByKey, OfKey, amount
-from weaklink.harness.history import Call, History
-from weaklink.harness.wording import several
+from weaklink.checker.base.op_queries import answered, by_end
+from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.independent import KeyByKey, OfKey, amount
+from weaklink.harness.history.formatting import several
+from weaklink.harness.history.history import Call, History
 
 
 class Counter(KeyByKey):

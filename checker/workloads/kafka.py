@@ -16,9 +16,9 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit, answered, grouped
-from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import (
+from weaklink.checker.base.op_queries import Unfit, answered, grouped
+from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.independent import (
     LISTED,
     KeyByKey,
     OfKey,
@@ -26,9 +26,9 @@ from weaklink.checker.workloads.judge import (
     in_order,
     shown,
 )
-from weaklink.harness import wording
-from weaklink.harness.clock import SECOND
-from weaklink.harness.history import Call, History
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import Call, History
 
 TXNS = ("send", "poll", "txn")
 ASSIGNS = ("assign", "subscribe")
@@ -142,7 +142,7 @@ def _shown(error: Error) -> dict[str, Any]:
 
 
 def _message(key: str, value: Hashable) -> str:
-    return f"message {wording.value(value)} of log {key}"
+    return f"message {formatting.value(value)} of log {key}"
 
 
 def _causes(logs: Logs) -> list[Any]:
@@ -174,7 +174,7 @@ def _txn(call: Call, history: History) -> Txn:
             case ["poll"] | ["poll", None]:
                 pass
             case _:
-                why = f'expected ["send", key, value] or ["poll"], not {wording.value(part)}'
+                why = f'expected ["send", key, value] or ["poll"], not {formatting.value(part)}'
                 raise Unfit(why, op.index)
     log = history.details.get(op.index, {}).get("rebalance-log") or ()
     rebalanced = {str(key) for event in log for key in event.get("keys") or ()}
@@ -187,7 +187,7 @@ def _pairs(pairs: Any, call: Call) -> Any:
         for pair in pairs
     ):
         return pairs
-    raise Unfit(f"a poll returns [offset, value], not {wording.value(pairs)}", call.last.index)
+    raise Unfit(f"a poll returns [offset, value], not {formatting.value(pairs)}", call.last.index)
 
 
 def _messages(pairs: Pairs) -> list[Message]:
@@ -283,7 +283,7 @@ def _lost(logs: Logs) -> Iterator[Error]:
             writer = logs.writer.get((key, value))
             if at[-1] <= first[top] and value not in first and writer and logs.is_committed(writer):
                 text = f"nobody polled {_message(key, value)}, which {who(writer.call)} had sent, "
-                text += f"though {who(reader.call)} polled {wording.value(top)} after it"
+                text += f"though {who(reader.call)} polled {formatting.value(top)} after it"
                 detail = {"key": key, "value": value, "index": at[0], "max-read-index": first[top]}
                 yield _error("lost-write", (writer, reader), text, detail, "ww")
 
@@ -318,15 +318,17 @@ def _step(
     inside = "int-" if len(txns) == 1 else ""
     if i is None or j is None or j == i + 1 or (j > i and verb == "send" and not inside):
         return
-    text = f"{who(txns[-1].call)} {'polled' if verb == 'poll' else 'sent'} {wording.value(other)} "
-    text += f"of log {key} after {wording.value(one)}"
+    text = (
+        f"{who(txns[-1].call)} {'polled' if verb == 'poll' else 'sent'} {formatting.value(other)} "
+    )
+    text += f"of log {key} after {formatting.value(one)}"
     detail = {"key": key, "values": [one, other], "delta": j - i}
     if j <= i:
         text += ", which comes later" if j < i else ", once more"
         yield _error(f"{inside}nonmonotonic-{verb}", txns, text, detail)
     else:
         skipped = [values[0] for _, values in logs.entries[key][i + 1 : min(j, i + 1 + LISTED)]]
-        text += f", without {wording.value(skipped[0])}, which is between them"
+        text += f", without {formatting.value(skipped[0])}, which is between them"
         yield _error(f"{inside}{verb}-skip", txns, text, detail | {"skipped": skipped})
 
 

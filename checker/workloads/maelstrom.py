@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.calls import answered, calls_of
-from weaklink.checker.spans import runs
-from weaklink.checker.violation import Rule, Violation, result_of, who
-from weaklink.checker.workloads.judge import KeyByKey, OfKey, amount
+from weaklink.checker.base.intervals import runs
+from weaklink.checker.base.op_queries import answered, calls_of
+from weaklink.checker.base.violation import Rule, Violation, result_of, who
+from weaklink.checker.workloads.independent import KeyByKey, OfKey, amount
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness.contracts.checker import VALID, Budget, Result
-from weaklink.harness.history import Call, History
+from weaklink.harness.history.history import Call, History
 
 MALFORMED = "malformed"  # the code of an answer that lacks something
 

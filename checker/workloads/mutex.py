@@ -7,12 +7,12 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.calls import greatest_before, greatest_so_far, number
-from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import KeyByKey, OfKey
-from weaklink.harness.clock import Nanos, show
-from weaklink.harness.history import Call, History
+from weaklink.checker.base.op_queries import greatest_before, greatest_so_far, number
+from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.workloads.independent import KeyByKey, OfKey
+from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.history.history import Call, History
 
 STUCK = 20  # acquires that are refused one after the other
 

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Any
 
-from weaklink.checker.calls import answered, by_end, calls_of, grouped
-from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import KeyByKey, OfKey, element, elements, in_order
-from weaklink.harness import wording
-from weaklink.harness.history import Call, History
+from weaklink.checker.base.op_queries import answered, by_end, calls_of, grouped
+from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.independent import KeyByKey, OfKey, element, elements, in_order
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import Call, History
 
 EMPTY = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
 
@@ -56,7 +56,9 @@ class TotalQueue(KeyByKey):
         data |= {name: in_order(some.elements()) for name, some in kinds.items() if name != "ok"}
         for value, take in taken:
             if value not in tried:
-                text = f"{who(take)} took {wording.value(value)}, which nobody had tried to put in"
+                text = (
+                    f"{who(take)} took {formatting.value(value)}, which nobody had tried to put in"
+                )
                 return OfKey(data, Violation(_strange("unexpected value", value), text, take))
         if kinds["duplicated"] and not self._duplicates:
             return OfKey(data, _twice(kinds["duplicated"], taken))
@@ -87,21 +89,23 @@ def _twice(duplicated: Counter[Hashable], taken: Sequence[Taken]) -> Violation:
     """Who took a value that had been taken as often as it was put in."""
     value = next(value for value, _ in taken if value in duplicated)
     takes = [take for other, take in taken if other == value]
-    text = f"{who(takes[-1])} took {wording.value(value)}, which {who(takes[0])} had taken already"
+    text = (
+        f"{who(takes[-1])} took {formatting.value(value)}, which {who(takes[0])} had taken already"
+    )
     text += in_all(len(duplicated), "such values")
     first = [take for take in takes if take is not takes[-1]]  # one drain may have it twice
-    values = wording.few([wording.value(value) for value in duplicated])
+    values = formatting.few([formatting.value(value) for value in duplicated])
     rule = Rule("taken twice", f"the queue delivered {values} more than once")
     return Violation(rule, text, takes[-1], first)
 
 
 def _strange(name: str, value: Hashable) -> Rule:
-    return Rule(name, f"the queue delivered {wording.value(value)}, which had not been put in")
+    return Rule(name, f"the queue delivered {formatting.value(value)}, which had not been put in")
 
 
 def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None:
     """Why values that did not come out need not be lost; `last`: when the last was put in."""
-    missing = f"{wording.several(lost, 'acknowledged value')} never came out"
+    missing = f"{formatting.several(lost, 'acknowledged value')} never came out"
     if any(call.invoke.f == "drain" and call.is_unsure for call in calls):
         return f"{missing}, but a drain had no answer"
     if not any(call.invoke.time >= last and _found_nothing_more(call) for call in calls):
@@ -119,7 +123,7 @@ def _found_nothing_more(call: Call) -> bool:
 def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]) -> Violation:
     put = next(call for call in acked if element(call.invoke.value) in lost)
     last = max(filter(_found_nothing_more, calls), key=lambda call: call.invoke.time)
-    value = wording.value(put.invoke.value)
+    value = formatting.value(put.invoke.value)
     text = f"{value}, which {who(put)} had put in, never came out"
     text += in_all(lost.total(), "such values")
     edges = (edge(put, last, "rt"), edge(last, put, "unseen", f"{value} is not there"))
@@ -154,7 +158,7 @@ class UnorderedQueue(KeyByKey):
 
 def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Call]) -> Violation:
     """Why a value cannot have been in the queue: who took it `before`, or put it in too late."""
-    text = f"{who(take)} took {wording.value(value)}"
+    text = f"{who(take)} took {formatting.value(value)}"
     puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
     if before:
         text += f", which {who(before[0])} had taken already"
@@ -162,7 +166,7 @@ def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Ca
             edge(before[0], take, "order", "took it"),
             edge(take, before[0], "order", "took it"),
         )
-        said = f"the queue delivered {wording.value(value)} more often than it was put in"
+        said = f"the queue delivered {formatting.value(value)} more often than it was put in"
         others = (*(other for other in before if other is not take), *puts)
         return Violation(Rule("taken twice", said), text, take, others, edges)
     if not puts:
@@ -171,6 +175,6 @@ def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Ca
     put = puts[0]
     is_late = put.invoke.time > take.end
     text += f", which {who(put)} {'put in only later' if is_late else 'had failed to put in'}"
-    order = [edge(put, take, "taken", wording.value(value))]
+    order = [edge(put, take, "taken", formatting.value(value))]
     order += [edge(take, put, "rt")] if is_late else []
     return Violation(_strange("value from nowhere", value), text, take, puts, order)

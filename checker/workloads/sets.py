@@ -10,14 +10,21 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.calls import answered, by_end, calls_of, grouped, when_called
-from weaklink.checker.spans import runs
-from weaklink.checker.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.judge import KeyByKey, OfKey, element, elements, in_order, shown
-from weaklink.harness import wording
-from weaklink.harness.clock import MS
-from weaklink.harness.history import Call, History
-from weaklink.harness.readers import edn
+from weaklink.checker.base.intervals import runs
+from weaklink.checker.base.op_queries import answered, by_end, calls_of, grouped, when_called
+from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.workloads.independent import (
+    KeyByKey,
+    OfKey,
+    element,
+    elements,
+    in_order,
+    shown,
+)
+from weaklink.harness.base.durations import MS
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formats import edn
+from weaklink.harness.history.history import Call, History
 
 POINTS = (0, 0.5, 0.95, 0.99, 1)  # of a distribution of latencies
 WORST = 8  # stale elements that are told with their operations
@@ -224,7 +231,7 @@ def _missed(some: Sequence[Element], attempted: Sequence[Element]) -> Violation:
 
 def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call) -> Violation:
     """A read that lacks the first of these values, which was `known` before."""
-    value = wording.value(values[0])
+    value = formatting.value(values[0])
     saw = "had read it" if known.invoke.f == "read" else "had added it"
     text = f"{who(read)} did not read {value}, though {who(known)} {saw} before"
     text += in_all(len(values), f"{rule.name}s: {_few(values)}")
@@ -235,11 +242,11 @@ def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call) -> Viola
 def _twice(calls: Sequence[Call], repeated: Collection[Hashable]) -> Violation:
     value = next(iter(repeated))
     read = next(r for r in answered(calls, "read") if Counter(elements(r))[value] > 1)
-    text = f"{who(read)} read {wording.value(value)} more than once"
+    text = f"{who(read)} read {formatting.value(value)} more than once"
     said = f"a read returned {_few(repeated)} more than once"
     more = in_all(len(repeated), "such elements")
     return Violation(Rule("duplicate", said), text + more, read)
 
 
 def _few(values: Iterable[Any]) -> str:
-    return wording.few(map(wording.value, in_order(values)))
+    return formatting.few(map(formatting.value, in_order(values)))

@@ -12,15 +12,15 @@ from typing import Any
 
 from msgspec import UNSET, Struct, ValidationError, convert
 
-from weaklink.checker.calls import is_list
-from weaklink.checker.spans import runs
+from weaklink.checker.base.intervals import runs
+from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, SHAPES, fits, is_same
-from weaklink.harness import wording
-from weaklink.harness.contracts.protocol import Dump, NodeId
-from weaklink.harness.error import HistoryError
-from weaklink.harness.history import History
-from weaklink.harness.op import INVOKE, Op, code_of
-from weaklink.harness.wording import zxid
+from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.contracts.state_machine import Dump, NodeId
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import INVOKE, Op, code_of
 
 INDEX = 0xFFFFFFFF  # the part of a zxid that is the entry's place in the log
 FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")
@@ -203,10 +203,10 @@ def _trouble(op: Op) -> str | None:
     if op.type != INVOKE:
         at = op.position
         if not (at is UNSET or at is None or (type(at) is int and at >= 0)):
-            return f"position is the zxid as a whole number, not {wording.value(at)}"
+            return f"position is the zxid as a whole number, not {formatting.value(at)}"
     elif op.f not in KNOWN and op.f not in ADMINISTRATION:
         known = ", ".join(sorted(KNOWN))
         return f"{op.f} is no request of a ZooKeeper-like service, which are {known}"
     elif not fits(op.f, op.value):
-        return f"{op.f} takes {SHAPES[op.f]}, not {wording.value(op.value)}"
+        return f"{op.f} takes {SHAPES[op.f]}, not {formatting.value(op.value)}"
     return None

@@ -10,11 +10,11 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.calls import is_list
+from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.zookeeper.request import BY_TREE, Request, is_same
 from weaklink.checker.zookeeper.tree import Applied, Tree, child, flags_of, parts_of, paths_of
-from weaklink.harness import wording
-from weaklink.harness.wording import zxid
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import zxid
 
 # Kinds of difference: an answer of the wrong form, a znode's data, what depends on its children,
 # and the number of a sequential znode.
@@ -59,7 +59,7 @@ def of_read(r: Request, path: str, tree: Tree) -> Iterator[Difference]:
             yield from _of_children(path, content, names, stat)
         yield from _of_stat(path, stat, tree.stat(path))
     else:
-        yield Difference(f"was answered {wording.value(answer)}", [path], kind=FORM)
+        yield Difference(f"was answered {formatting.value(answer)}", [path], kind=FORM)
 
 
 def of_update(r: Request, type_: str, value: Any, done: Applied) -> Iterator[Difference]:
@@ -105,7 +105,7 @@ def _of_result(f: str, value: Any, answer: Any, right: Any) -> Iterator[Differen
     elif f == "create":
         (path, stat), made = right, created_path(answer)
         if not (isinstance(answer, dict) or (is_list(answer, 2) and made is not None)):
-            yield Difference(f"was answered {wording.value(answer)}", [path], kind=FORM)
+            yield Difference(f"was answered {formatting.value(answer)}", [path], kind=FORM)
         if made not in (None, path):
             kind = NUMBER if "s" in flags_of(value) else ""
             yield Difference(f"made {made}, when it had to make {path}", [path], kind=kind)
@@ -115,18 +115,18 @@ def _of_result(f: str, value: Any, answer: Any, right: Any) -> Iterator[Differen
             yield from _of_result(part[0], part[1:], *pair)
     elif f == "multi":
         kind = "" if is_list(answer) else FORM
-        yield Difference(f"was answered {wording.value(answer)}", paths_of(f, value), kind=kind)
+        yield Difference(f"was answered {formatting.value(answer)}", paths_of(f, value), kind=kind)
 
 
 def _of_data(path: str, seen: Any, data: Any, stat: Any = None) -> Iterator[Difference]:
     if not is_same(seen, data):
-        text = f"saw {wording.value(seen)}, when it was {wording.value(data)}"
+        text = f"saw {formatting.value(seen)}, when it was {formatting.value(data)}"
         yield Difference(text, [path], _zxids(stat), DATA)
 
 
 def _of_children(path: str, seen: Any, names: list[str], stat: Any) -> Iterator[Difference]:
     if not is_list(seen) or sorted(set(map(str, seen))) != list(seen):
-        text = f"saw children {wording.value(seen)}, which is no sorted list"
+        text = f"saw children {formatting.value(seen)}, which is no sorted list"
         yield Difference(text, [path], kind=CHILDREN)
     elif differing := sorted(set(seen) ^ set(names)):
         first, paths = differing[0], [path, *(child(path, name) for name in differing)]
@@ -137,7 +137,7 @@ def _of_children(path: str, seen: Any, names: list[str], stat: Any) -> Iterator[
 
 def _of_stat(path: str, told: Any, right: Mapping[str, Any]) -> Iterator[Difference]:
     if not isinstance(told, dict):
-        text = f"was answered {wording.value(told)} in place of a Stat"
+        text = f"was answered {formatting.value(told)} in place of a Stat"
         yield Difference(text, [path], kind=FORM)
     elif told != right:
         for name, value in told.items():
@@ -158,7 +158,7 @@ def _may_be(name: str, told: Any, right: Any) -> bool:
 
 
 def _field(name: str, value: Any) -> str:
-    return zxid(value) if name in ZXIDS and type(value) is int else wording.value(value)
+    return zxid(value) if name in ZXIDS and type(value) is int else formatting.value(value)
 
 
 def _zxids(result: Any) -> list[int]:

@@ -9,13 +9,13 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.calls import is_list, name_of
-from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.violation import Violation
-from weaklink.harness import wording
-from weaklink.harness.history import Call, History
-from weaklink.harness.op import FAIL, INFO, OK, Op, code_of
-from weaklink.harness.wording import zxid
+from weaklink.checker.base.op_queries import is_list, name_of
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, code_of
 
 READ, WRITE, SYNC = range(3)
 READS = frozenset({"exists", "getData", "getChildren", "read"})
@@ -158,7 +158,7 @@ def last_line(*requests: Request) -> int:
 
 def what(r: Request) -> str:
     """What was asked: "getData /a", "setData /a to 5"."""
-    asked = wording.say(r).asked
+    asked = formatting.say(r).asked
     if r.f in ("write", "cas"):
         return f"{asked} at {r.path}"
     return f"{r.f} {r.path}" if r.f in ("read", "sync") and r.path else str(asked)

@@ -18,16 +18,16 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.checker.calls import Unfit
-from weaklink.checker.encode.tasks import FOREVER
-from weaklink.checker.search.common import SLICE
-from weaklink.checker.violation import Rule, Violation, result_of
-from weaklink.checker.zookeeper.chain import Chains, Link, State, session
-from weaklink.checker.zookeeper.place import Witness
+from weaklink.checker.base.op_queries import Unfit
+from weaklink.checker.base.violation import Rule, Violation, result_of
+from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.linearizability.search.common import SLICE
 from weaklink.checker.zookeeper.request import Request, shown, who
-from weaklink.harness import wording
-from weaklink.harness.clock import show
+from weaklink.checker.zookeeper.session_order import Chains, Link, State, session
+from weaklink.checker.zookeeper.write_matching import Witness
+from weaklink.harness.base.durations import show
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.history import formatting
 
 MOST_REMEMBERED = 2_000_000  # configurations; about 1 GB
 SHOWN = 5  # requests beside the one that cannot be placed
@@ -163,11 +163,11 @@ def _until(asked: Sequence[Request], time: int) -> list[Request]:
 
 def _answer(r: Request) -> str:
     """A request and what came of it, without its Stat."""
-    came = wording.say(r).came if r.f == "read" else "was acknowledged"
+    came = formatting.say(r).came if r.f == "read" else "was acknowledged"
     if r.is_failed:
         came = f"was refused with {r.code}"
     elif r.f == "exists":
         came = "found no znode" if r.result is None else "found the znode"
     elif r.f in ("getData", "getChildren"):
-        came = f"returned {wording.value(r.result[0])}"
+        came = f"returned {formatting.value(r.result[0])}"
     return f"{who(r)} {came} at {show(r.ret)}"

@@ -20,13 +20,13 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.calls import greatest_so_far, grouped, is_list, zxid_of
-from weaklink.checker.violation import Rule, Violation, edge
-from weaklink.checker.zookeeper.place import Witness
+from weaklink.checker.base.op_queries import greatest_so_far, grouped, is_list, zxid_of
+from weaklink.checker.base.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_CHILDREN, OF_DATA, Replay
-from weaklink.harness.op import WATCH
-from weaklink.harness.wording import zxid
+from weaklink.checker.zookeeper.write_matching import Witness
+from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.op import WATCH
 
 NEVER_LEFT = frozenset({"no-node", "refused"})  # a read that was so refused left no watch
 

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
 
-from weaklink.harness.clock import Nanos
-from weaklink.harness.op import Op
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
     import networkx as nx
 
-    from weaklink.harness.history import History
+    from weaklink.harness.history.history import History
 
 VALID = "valid"
 UNKNOWN = "unknown"

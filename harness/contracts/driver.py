@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
 
-from weaklink.harness.clock import Nanos
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import WorldError
 from weaklink.harness.contracts.nemesis import Nemesis, View
-from weaklink.harness.contracts.protocol import Dump, NodeId
+from weaklink.harness.contracts.properties import Promise
+from weaklink.harness.contracts.service_time import Costs
+from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.contracts.system import System
-from weaklink.harness.cost import Costs
-from weaklink.harness.error import WorldError
-from weaklink.harness.promise import Promise
 
 if TYPE_CHECKING:
-    from weaklink.harness.interpreter import Command
-    from weaklink.harness.op import Op
+    from weaklink.harness.generator.interpreter import Command
+    from weaklink.harness.history.op import Op
 
 
 class Steps(Protocol):
@@ -42,7 +42,8 @@ class Steps(Protocol):
 
 
 class SystemSpec(Struct, frozen=True):
-    """A system by name, so that a node's process can build it again: harness.build.system(spec)."""
+    """A system by name, so that a node's process can build it again:
+    harness.runner.build.system(spec)."""
 
     name: str
     nodes: int
@@ -64,7 +65,7 @@ class Setup(Struct, frozen=True):
     nodes live (a plan's word: "local", "namespaces", or a list of ssh:// addresses); only the live
     driver can do others than local. `promises`: what is to be asked meanwhile, and in the end.
     `changed` makes the system again for a node that is upgraded, whose service has these options,
-    too. `moments` are those that faults wait for (harness/moment.py).
+    too. `moments` are those that faults wait for (harness/faults/triggers.py).
     """
 
     spec: SystemSpec

@@ -14,9 +14,9 @@ from typing import Any, Protocol, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import SECOND, Nanos
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op
 
 CUT, DELAY, LOSS, DUPLICATE, REORDER = "cut", "delay", "loss", "duplicate", "reorder"
 DEEDS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # what can be done to a link

@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar, Union, get_args, get_origin
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.protocol import ClientCore, Core, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
 
 Factory = TypeVar("Factory", bound=Callable[..., Any])
 MOST = 1_000  # nodes, or managers, of a cluster
@@ -99,10 +99,10 @@ class System(Protocol):
     the write-ahead file.
 
     A system may have `carries`, a mapping from types of messages to Carries: a plan can then give
-    each operation a cost of its own (harness.cost). `unlocks` says of operations that it cannot do
-    which option it would take; `shards` is how many parts its keys are shared out among;
-    `states` are what its nodes' Notes say that they begin. One that is made of several services has
-    `services`, the nodes of each by its name.
+    each operation a cost of its own (harness.contracts.service_time). `unlocks` says of operations
+    that it cannot do which option it would take; `shards` is how many parts its keys are shared out
+    among; `states` are what its nodes' Notes say that they begin. One that is made of several
+    services has `services`, the nodes of each by its name.
 
     What most have alike, a class that inherits this need not say.
     """

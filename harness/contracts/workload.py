@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.protocol import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, NodeId
 
 if TYPE_CHECKING:
     from weaklink.harness.contracts.checker import Checker
@@ -28,14 +28,15 @@ class Workload(Struct, frozen=True):
     `system_options` are passed to the system's factory (for example {"read_mode": "sync"}).
     `pipeline` processes share one client and so one session, and have operations open at the same
     time. `wrap(core, me, rng)` puts a client of the workload's own around the system's: a recipe,
-    which makes several of the system's operations of one of its own (see harness.recipe); `needs`
-    then names the system's operations, not the workload's, and `asks` the workload's own, of which
-    a plan's `require` wants to see some (empty: all of `needs`). A system that supports all of
-    `own` does them itself, without `wrap`. `roles` are those of nodes that its clients turn to;
-    `keys` is how many it uses, `rate` how many operations a second there are where a plan does not
-    say. It is `listable` if its checkers are right about any list of its operations, in any order
-    and without the final reads: then a plan's `ops` may spell them out. It is `movable` if any
-    client may be handed any operation that it makes, at any node: then a plan may have witnesses.
+    which makes several of the system's operations of one of its own (see
+    harness.client.composite_ops); `needs` then names the system's operations, not the workload's,
+    and `asks` the workload's own, of which a plan's `require` wants to see some (empty: all of
+    `needs`). A system that supports all of `own` does them itself, without `wrap`. `roles` are
+    those of nodes that its clients turn to; `keys` is how many it uses, `rate` how many operations
+    a second there are where a plan does not say. It is `listable` if its checkers are right about
+    any list of its operations, in any order and without the final reads: then a plan's `ops` may
+    spell them out. It is `movable` if any client may be handed any operation that it makes, at any
+    node: then a plan may have witnesses.
     """
 
     name: str
@@ -78,8 +79,8 @@ def changed(built: Any, **parts: Any) -> Any:
 class Variant(Struct, frozen=True):
     """A system or workload with one thing changed, be it a bug or a harmless difference.
 
-    The variants are in bench/bugs/; only harness/build.py and `weaklink bugs` look there. Nothing
-    that judges may know that a variant runs.
+    The variants are in bench/bugs/; only harness/runner/build.py and `weaklink bugs` look there.
+    Nothing that judges may know that a variant runs.
 
     `breaks` says in one line what is wrong (or other), `kind` is safety, liveness or correct.
 

@@ -12,23 +12,7 @@ The words are Jepsen's. What counts as a generator: an Op (once), a function of 
 for each op), an iterable (one element after another), None (the end).
 """
 
-from weaklink.harness.generator.change import (
-    check_op,
-    cycle,
-    f_map,
-    filter_ops as filter,
-    limit,
-    log,
-    map_ops as map,
-    once,
-    process_limit,
-    repeat,
-    retry,
-    trace,
-    until_ok,
-    validate,
-)
-from weaklink.harness.generator.contract import (
+from weaklink.harness.generator.base import (
     FOREVER,
     NOTHING,
     PENDING,
@@ -42,7 +26,8 @@ from weaklink.harness.generator.contract import (
     lift,
     sequence,
 )
-from weaklink.harness.generator.served import until_served
+from weaklink.harness.generator.pinned_clients import witnessed
+from weaklink.harness.generator.recovery import until_served
 from weaklink.harness.generator.threads import (
     any_of as any,
     clients,
@@ -70,7 +55,22 @@ from weaklink.harness.generator.timing import (
     until,
     when,
 )
-from weaklink.harness.generator.witness import witnessed
+from weaklink.harness.generator.transforms import (
+    check_op,
+    cycle,
+    f_map,
+    filter_ops as filter,
+    limit,
+    log,
+    map_ops as map,
+    once,
+    process_limit,
+    repeat,
+    retry,
+    trace,
+    until_ok,
+    validate,
+)
 
 
 def concat(*sources: Source) -> Generator:

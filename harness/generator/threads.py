@@ -10,9 +10,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import Nanos
-from weaklink.harness.generator.change import map_ops
-from weaklink.harness.generator.contract import (
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.generator.base import (
     FOREVER,
     GOLDEN,
     NOTHING,
@@ -29,7 +28,8 @@ from weaklink.harness.generator.contract import (
     mask_of,
     sequence,
 )
-from weaklink.harness.op import WATCH, Op
+from weaklink.harness.generator.transforms import map_ops
+from weaklink.harness.history.op import WATCH, Op
 
 _ENDED: tuple[Op | Pending, Generator] = (PENDING, NOTHING)
 _NEMESIS = 1

@@ -9,8 +9,8 @@ from typing import cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import Nanos
-from weaklink.harness.generator.contract import (
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.generator.base import (
     PENDING,
     Among,
     Around,
@@ -25,7 +25,7 @@ from weaklink.harness.generator.contract import (
     lift,
     mask_of,
 )
-from weaklink.harness.op import NODE_LINES, Op
+from weaklink.harness.history.op import NODE_LINES, Op
 
 QUICKER = 10  # times as fast as usual, in a burst
 

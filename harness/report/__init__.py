@@ -7,14 +7,14 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from weaklink.harness.store import first_picture
+from weaklink.harness.store.run_directory import first_picture
 
 if TYPE_CHECKING:
+    from weaklink.harness.analysis.fault_intervals import FaultInterval
     from weaklink.harness.contracts.checker import Result
-    from weaklink.harness.fault_interval import FaultInterval
-    from weaklink.harness.history import History
-    from weaklink.harness.outcome import Judged
-    from weaklink.harness.plan.model import Plan
+    from weaklink.harness.history.history import History
+    from weaklink.harness.plan.schema import Plan
+    from weaklink.harness.store.run_result import Judged
 
 
 def draw(
@@ -39,22 +39,25 @@ def draw(
     `told`, what else is to be known of the run, at the end. Returns a note for each picture that
     could not be drawn: that never raises, and never changes a verdict.
     """
-    from weaklink.harness.outcome import decisive
-    from weaklink.harness.report import brief, gallery, latency, page, panels, rate, timeline
-    from weaklink.harness.report.notes import Notes
+    from weaklink.harness.report import failure_report
+    from weaklink.harness.report.html import anomaly_index, run_page
+    from weaklink.harness.report.plots import latency, panels, rate, timeline
+    from weaklink.harness.report.warnings import Notes
+    from weaklink.harness.store.run_result import decisive
 
     results = {name: results[name] for name in (*decisive(judged), *results) if name in results}
     notes = Notes()
     faults: list[FaultInterval] = []
     notes.try_("the faults", lambda: faults.extend(panels.background(history)))
     errors = [anomaly for result in results.values() for anomaly in result.anomalies]
-    shown: list[page.Drawn] = []
-    draw_anomalies = partial(gallery.draw, folder, history, results, faults, notes)
+    shown: list[run_page.Drawn] = []
+    draw_anomalies = partial(anomaly_index.draw, folder, history, results, faults, notes)
     notes.try_("the anomalies", lambda: shown.extend(draw_anomalies()))
-    tell = partial(brief.write, folder, plan, history, results, judged, command=command)
+    tell = partial(failure_report.write, folder, plan, history, results, judged, command=command)
     known = [*filter(None, [warning]), *told]
     notes.try_(
-        brief.MARKDOWN, partial(tell, picture=first_picture(folder), notes=known, broke=broke)
+        failure_report.MARKDOWN,
+        partial(tell, picture=first_picture(folder), notes=known, broke=broke),
     )
     threads = plan.concurrency
     pictures: dict[str, Callable[[Path], None]] = {
@@ -68,7 +71,7 @@ def draw(
         if notes.try_(path.name, partial(make, path)):
             drawn.append((name, path))
     text = partial(
-        page.write,
+        run_page.write,
         folder,
         plan,
         history,
@@ -87,6 +90,6 @@ def draw(
 def index(results: Path, program: str = "weaklink") -> Path:
     """Write results/index.html and runs.html; returns the path of the first. The commands on it
     begin with `program`."""
-    from weaklink.harness.report import index_page
+    from weaklink.harness.report.html import index_page
 
     return index_page.write(results, program)

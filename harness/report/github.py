@@ -13,12 +13,12 @@ from urllib.parse import quote, urlencode
 
 from msgspec import Struct
 
-from weaklink.harness.causes import BACK, NEW, STILL, Cause, Morning, day
-from weaklink.harness.error import UserError
-from weaklink.harness.exit_code import EXIT_WRONG
-from weaklink.harness.report import brief
-from weaklink.harness.report.index_page import title
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_WRONG
+from weaklink.harness.report import failure_report
+from weaklink.harness.report.html.index_page import title
 from weaklink.harness.report.markdown import as_block, as_text
+from weaklink.harness.store.triage import BACK, NEW, STILL, Cause, Morning, day
 
 SEEN = (NEW, BACK, STILL)  # in the last night
 IN_FULL, IN_A_LINE, NIGHTS = 10, 30, 7  # at most: a summary of more than 1 MB is not shown
@@ -129,7 +129,9 @@ def issue(cause: Cause, links: Links) -> Issue:
     told = as_block(cause.command, "sh")
     if cause.folder is not None:
         with suppress(UserError, OverflowError):  # it may be damaged
-            told = brief.standing_alone(cause.folder).partition("\n\n")[2]  # without its title
+            told = failure_report.standing_alone(cause.folder).partition("\n\n")[
+                2
+            ]  # without its title
     found = f"[A nightly run of Weaklink]({links.run})" if links.run else "Weaklink"
     files = " Its artifact has the files that are named below." if links.run else ""
     before = _link(cause, " It was [reported before]({}).")

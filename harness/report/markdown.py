@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from weaklink.harness.wording import clean, visible
+from weaklink.harness.history.formatting import clean, visible
 
 _MARKUP = re.compile(
     r"(?P<code>(?<!`)`[^`\\]+`(?!`))|[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]"

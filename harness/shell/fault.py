@@ -16,8 +16,8 @@ from weaklink.harness.contracts.nemesis import (
     Start,
     View,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.shell.command import Strike
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.shell.parser import Strike
 
 TAG = "partition"
 MADE: dict[str, Callable[[NodeId], Action]] = {

@@ -1,7 +1,7 @@
 """What every driver promises, told to few clusters: nodes take long to start.
 
-A promise is a story (harness/testing/story.py) with what has to come of it, so that one body holds
-for simulated and for real time. Use your own test tool:
+A promise is a story (harness/testing/scenario.py) with what has to come of it, so that one body
+holds for simulated and for real time. Use your own test tool:
 
     @pytest.mark.parametrize("group", PROMISES)
     def test_driver(group, tmp_path):
@@ -16,7 +16,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.clock import MS, SECOND, US, Nanos
+from weaklink.harness.base.durations import MS, SECOND, US, Nanos
 from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -41,8 +41,8 @@ from weaklink.harness.contracts.nemesis import (
     Terminate,
     Wipe,
 )
-from weaklink.harness.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
-from weaklink.harness.testing.story import Act, Do, Look, Over, Recorded, Rest, Told, tell
+from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.harness.testing.scenario import Act, Do, Look, Over, Recorded, Rest, Told, tell
 
 MakeDriver = Callable[[], Driver]
 Telling = Generator[Any, Any, Any]

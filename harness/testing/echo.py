@@ -31,8 +31,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.clock import Nanos, duration
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import Nanos, duration
+from weaklink.harness.base.errors import InvariantViolated
+from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     Compact,
     Complete,
@@ -49,8 +50,7 @@ from weaklink.harness.contracts.protocol import (
     dump_of,
 )
 from weaklink.harness.contracts.system import Carries, for_plans, node_names
-from weaklink.harness.error import InvariantViolated
-from weaklink.harness.op import Op, info, ok, seen
+from weaklink.harness.history.op import Op, info, ok, seen
 
 
 class Request(Struct, frozen=True, tag=True):

@@ -14,15 +14,24 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from weaklink.checker.check import check as check
-    from weaklink.checker.linearizable import Linearizable as Linearizable
-    from weaklink.checker.model import (
+    from weaklink.checker.api import check as check
+    from weaklink.checker.bounded_staleness import BoundedStaleness as BoundedStaleness
+    from weaklink.checker.linearizability.checker import Linearizable as Linearizable
+    from weaklink.checker.models import MODELS as MODELS
+    from weaklink.checker.models.base import (
         OBSERVER as OBSERVER,
         UNKNOWN as UNKNOWN,
         UPDATE as UPDATE,
         Model as Model,
     )
-    from weaklink.checker.models import MODELS as MODELS
+    from weaklink.checker.models.collections import (
+        AppendList as AppendList,
+        FifoQueue as FifoQueue,
+        PriorityQueue as PriorityQueue,
+        Set as Set,
+        Stack as Stack,
+    )
+    from weaklink.checker.models.counter import Counter as Counter, UniqueIds as UniqueIds
     from weaklink.checker.models.kv import (
         Kv as Kv,
         KvAppend as KvAppend,
@@ -37,14 +46,6 @@ if TYPE_CHECKING:
         ReentrantMutex as ReentrantMutex,
         Semaphore as Semaphore,
     )
-    from weaklink.checker.models.number import Counter as Counter, UniqueIds as UniqueIds
-    from weaklink.checker.models.queue import (
-        AppendList as AppendList,
-        FifoQueue as FifoQueue,
-        PriorityQueue as PriorityQueue,
-        Set as Set,
-        Stack as Stack,
-    )
     from weaklink.checker.models.register import (
         CasRegister as CasRegister,
         Register as Register,
@@ -52,15 +53,17 @@ if TYPE_CHECKING:
     )
     from weaklink.checker.run.availability import Availability as Availability
     from weaklink.checker.run.convergence import Convergence as Convergence
-    from weaklink.checker.run.evidence import Required as Required
     from weaklink.checker.run.faults import Faults as Faults
+    from weaklink.checker.run.min_coverage import Required as Required
     from weaklink.checker.run.stats import Stats as Stats
-    from weaklink.checker.staleness import BoundedStaleness as BoundedStaleness
     from weaklink.checker.transactions import Transactions as Transactions
     from weaklink.checker.zookeeper import ZooKeeperGuarantee as ZooKeeperGuarantee
-    from weaklink.harness.clock import SECOND as SECOND, duration as duration
+    from weaklink.harness.api import run as run, world as world
+    from weaklink.harness.base.durations import SECOND as SECOND, duration as duration
+    from weaklink.harness.base.errors import InvariantViolated as InvariantViolated
+    from weaklink.harness.client.coroutine import Ask as Ask, Script as Script, Sleep as Sleep
     from weaklink.harness.contracts.checker import Result as Result
-    from weaklink.harness.contracts.database import (
+    from weaklink.harness.contracts.external_system import (
         Database as Database,
         Launch as Launch,
         Library as Library,
@@ -79,7 +82,7 @@ if TYPE_CHECKING:
         StrobeClock as StrobeClock,
         View as View,
     )
-    from weaklink.harness.contracts.protocol import (
+    from weaklink.harness.contracts.state_machine import (
         CancelTimer as CancelTimer,
         Core as Core,
         Note as Note,
@@ -90,13 +93,16 @@ if TYPE_CHECKING:
     )
     from weaklink.harness.contracts.system import System as System, for_plans as for_plans
     from weaklink.harness.contracts.workload import Workload as Workload
-    from weaklink.harness.error import InvariantViolated as InvariantViolated
-    from weaklink.harness.history import History as History, dump_jsonl as dump_jsonl
-    from weaklink.harness.library import run as run, world as world
-    from weaklink.harness.op import Op as Op, fail as fail, info as info, invoke as invoke, ok as ok
-    from weaklink.harness.readers.foreign import load as load
-    from weaklink.harness.recording import Recording as Recording
-    from weaklink.harness.script import Ask as Ask, Script as Script, Sleep as Sleep
+    from weaklink.harness.history.formats.detect import load as load
+    from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
+    from weaklink.harness.history.op import (
+        Op as Op,
+        fail as fail,
+        info as info,
+        invoke as invoke,
+        ok as ok,
+    )
+    from weaklink.harness.history.recorder import Recording as Recording
 
 _HOMES = {
     "checker.check": "check",
@@ -116,21 +122,21 @@ _HOMES = {
     "checker.staleness": "BoundedStaleness",
     "checker.transactions": "Transactions",
     "checker.zookeeper": "ZooKeeperGuarantee",
-    "harness.clock": "SECOND duration",
+    "harness.base.durations": "SECOND duration",
     "harness.contracts.checker": "Result",
-    "harness.contracts.database": "Database Launch Library Needed",
+    "harness.contracts.external_system": "Database Launch Library Needed",
     "harness.contracts.nemesis": "BumpClock Crash Cut FillDisk Kill Pause Role Shape SlowDisk"
     " StrobeClock View",
-    "harness.contracts.protocol": "CancelTimer Core Note Persist Send SetTimer dump_of",
+    "harness.contracts.state_machine": "CancelTimer Core Note Persist Send SetTimer dump_of",
     "harness.contracts.system": "System for_plans",
     "harness.contracts.workload": "Workload",
-    "harness.error": "InvariantViolated",
-    "harness.history": "History dump_jsonl",
-    "harness.library": "run world",
-    "harness.op": "Op fail info invoke ok",
-    "harness.readers.foreign": "load",
-    "harness.recording": "Recording",
-    "harness.script": "Ask Script Sleep",
+    "harness.base.errors": "InvariantViolated",
+    "harness.history.history": "History dump_jsonl",
+    "harness.api": "run world",
+    "harness.history.op": "Op fail info invoke ok",
+    "harness.history.formats.detect": "load",
+    "harness.history.recorder": "Recording",
+    "harness.client.coroutine": "Ask Script Sleep",
 }
 _HOME = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME)

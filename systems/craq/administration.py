@@ -18,11 +18,11 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import ClientCore, Effect, Message, NodeId
-from weaklink.harness.op import Op, fail, ok
-from weaklink.harness.script import Ask, Reply, Script, Sleep
-from weaklink.systems.craq.layout import SLOTS, Layout, Move
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.client.coroutine import Ask, Reply, Script, Sleep
+from weaklink.harness.contracts.state_machine import ClientCore, Effect, Message, NodeId
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.systems.craq.cluster_config import SLOTS, Layout, Move
 from weaklink.systems.craq.message import Administer, Administered
 
 WAIT = 200 * MS  # for an answer, before another manager is asked
@@ -132,7 +132,7 @@ class Administrator:
         self._id = 0
 
     def run(self, op: Op, now: Nanos) -> Generator[Ask | Sleep, Reply | None, Op]:
-        """Ask until the change is made or refused; see harness.script."""
+        """Ask until the change is made or refused; see harness.client.coroutine."""
         begun = None
         while True:
             self._id += 1

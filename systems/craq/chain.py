@@ -15,9 +15,9 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import Effect, NodeId, Persist, Send
-from weaklink.systems.craq.layout import NOWHERE, Layout, Place, Times
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.systems.craq.cluster_config import NOWHERE, Layout, Place, Times
 from weaklink.systems.craq.message import Ack, Appended, Entry, Reply, Request, Stage, Update, Write
 from weaklink.systems.craq.operation import TXN, Outcome, changed, transacted
 from weaklink.systems.craq.store import Cell, Store

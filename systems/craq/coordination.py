@@ -21,8 +21,8 @@ from typing import Any
 
 from msgspec import convert, to_builtins
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     Complete,
     Effect,
@@ -32,13 +32,13 @@ from weaklink.harness.contracts.protocol import (
     Send,
     SetTimer,
 )
-from weaklink.harness.op import OK, Op, invoke
-from weaklink.systems.craq.layout import Layout, Times
+from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.systems.craq.cluster_config import Layout, Times
 from weaklink.systems.craq.manager import TICK, Manager
 from weaklink.systems.craq.message import Administer, Administered
 from weaklink.systems.craq.node import Node
 from weaklink.systems.zookeeper.client import ZooKeeperClient
-from weaklink.systems.zookeeper.command import Item, Pong, Turned, Welcome
+from weaklink.systems.zookeeper.message import Item, Pong, Turned, Welcome
 
 LEADER, CONFIG, PLACE = "/manager", "/config", "/nodes"
 STAND, REGISTER = "stand", "register"  # timers

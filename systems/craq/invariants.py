@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.protocol import Core, NodeId
-from weaklink.harness.error import InvariantViolated
+from weaklink.harness.base.errors import InvariantViolated
+from weaklink.harness.contracts.state_machine import Core, NodeId
 from weaklink.systems.craq.chain import Replica
-from weaklink.systems.craq.layout import NOWHERE, SLOTS, Layout, first_owner, slot_of
+from weaklink.systems.craq.cluster_config import NOWHERE, SLOTS, Layout, first_owner, slot_of
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import Entry, Handover, Takeover
 

@@ -22,10 +22,10 @@ from collections.abc import Iterable, Sequence
 from itertools import combinations
 from typing import Any
 
-from weaklink.harness.clock import MS, SECOND, Nanos
-from weaklink.harness.contracts.protocol import Effect, NodeId, Note, Persist, Send, SetTimer
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.state_machine import Effect, NodeId, Note, Persist, Send, SetTimer
 from weaklink.systems.craq.administration import Answer, answer
-from weaklink.systems.craq.layout import TAIL, Config, Layout, Times, joined
+from weaklink.systems.craq.cluster_config import TAIL, Config, Layout, Times, joined
 from weaklink.systems.craq.message import Administer, Administered, Grant, Ping
 
 TICK: Nanos = 50 * MS

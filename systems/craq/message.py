@@ -11,9 +11,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.clock import Nanos
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.systems.craq.layout import Layout
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.systems.craq.cluster_config import Layout
 
 ELSEWHERE = -1  # no version
 

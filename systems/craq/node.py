@@ -39,12 +39,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import Dump, Effect, NodeId, Note, Persist, Send, SetTimer
-from weaklink.systems.craq.across import ACROSS, Across
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import (
+    Dump,
+    Effect,
+    NodeId,
+    Note,
+    Persist,
+    Send,
+    SetTimer,
+)
+from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.chain import Replica
-from weaklink.systems.craq.joining import Joining
-from weaklink.systems.craq.layout import NOWHERE, Config, Layout, Place, Times
+from weaklink.systems.craq.cluster_config import NOWHERE, Config, Layout, Place, Times
 from weaklink.systems.craq.message import (
     Ack,
     Appended,
@@ -65,9 +72,10 @@ from weaklink.systems.craq.message import (
     Update,
     Version,
 )
-from weaklink.systems.craq.moving import DELIVERIES, Moving
 from weaklink.systems.craq.operation import TXN
-from weaklink.systems.craq.reading import Freshness, Reading, Tolerance
+from weaklink.systems.craq.read_path import Freshness, Reading, Tolerance
+from weaklink.systems.craq.shard_migration import DELIVERIES, Moving
+from weaklink.systems.craq.two_phase_commit import ACROSS, Across
 
 REFETCH: Nanos = 20 * MS  # at least so long between two pings out of turn
 

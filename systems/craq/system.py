@@ -8,22 +8,30 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.harness.clock import MS, Nanos, duration, interval
-from weaklink.harness.contracts.protocol import ClientCore, Core, NodeId
+from weaklink.harness.base.durations import MS, Nanos, duration, interval
+from weaklink.harness.client.coroutine import Ask, Running, Script, Sleep
+from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
 from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
-from weaklink.harness.op import Op, fail, ok
-from weaklink.harness.script import Ask, Running, Script, Sleep
+from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.administration import ADMINISTRATION, MOVES, Administrable, Administrator
+from weaklink.systems.craq.cluster_config import (
+    NOWHERE,
+    PLACES,
+    TAIL,
+    Layout,
+    Times,
+    checked,
+    first_layout,
+)
 from weaklink.systems.craq.coordination import ElectedManager, Registered
 from weaklink.systems.craq.invariants import ChainInvariants
-from weaklink.systems.craq.layout import NOWHERE, PLACES, TAIL, Layout, Times, checked, first_layout
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import Message, Moved, Record, Reply, Request
 from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.operation import TXN
-from weaklink.systems.craq.reading import BOUNDED, EVENTUAL, MODES, STRONG, Tolerance
-from weaklink.systems.zookeeper.machine import Machine
+from weaklink.systems.craq.read_path import BOUNDED, EVENTUAL, MODES, STRONG, Tolerance
 from weaklink.systems.zookeeper.server import Server
+from weaklink.systems.zookeeper.state_machine import Machine
 from weaklink.systems.zookeeper.system import TICKS, ZooKeeper
 
 OPERATIONS = frozenset({"read", "write", "cas", "append", "increment", "txn"})
@@ -208,7 +216,7 @@ class Client:
         self.id = 0
 
     def run(self, op: Op, now: Nanos) -> Running:
-        """One operation; see harness.script."""
+        """One operation; see harness.client.coroutine."""
         self.id += 1
         f, key, value = _asked(op)
         routed = value[0][1] if f == TXN and value else key

@@ -19,7 +19,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from msgspec import json
 
-from weaklink.harness.contracts.database import (
+from weaklink.harness.contracts.external_system import (
     Client,
     Launch,
     Library,
@@ -28,8 +28,8 @@ from weaklink.harness.contracts.database import (
     Places,
     Seen,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.live.hosts.probe import GALERA
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.drivers.live.hosts.probe import GALERA
 from weaklink.systems.external import sql
 
 WORDS = sql.Words(

@@ -27,9 +27,9 @@ from kazoo.protocol import serialization as wire
 from kazoo.protocol.states import EventType, KazooState, KeeperState
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.database import Seen
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import seen as line
+from weaklink.harness.contracts.external_system import Seen
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import seen as line
 
 LOG = logging.getLogger("weaklink.kazoo")
 LOG.addHandler(logging.NullHandler())

@@ -16,8 +16,8 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.clock import SECOND, interval
-from weaklink.harness.contracts.database import (
+from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.contracts.external_system import (
     GO_BUGS,
     Client,
     Database,
@@ -30,8 +30,8 @@ from weaklink.harness.contracts.database import (
     error_text,
     in_order,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op, fail, info, ok
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op, fail, info, ok
 
 STREAM = "weaklink"
 DEFAULT = "2m"  # NATS's own sync_interval

@@ -13,9 +13,9 @@ from typing import Any
 
 from msgspec import json
 
-from weaklink.harness.contracts.database import Client, Launch, Needed, Place, Places, Seen
+from weaklink.harness.contracts.external_system import Client, Launch, Needed, Place, Places, Seen
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.systems.external import sql
 from weaklink.systems.external.postgres import (
     LINES,

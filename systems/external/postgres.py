@@ -18,7 +18,7 @@ from typing import Any
 
 from msgspec import json
 
-from weaklink.harness.contracts.database import (
+from weaklink.harness.contracts.external_system import (
     Client,
     Launch,
     Library,
@@ -28,7 +28,7 @@ from weaklink.harness.contracts.database import (
     Seen,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.systems.external import sql
 
 WORDS = sql.Words(

@@ -25,8 +25,9 @@ import httpx
 import msgspec
 from msgspec import Meta, Struct
 
-from weaklink.harness.clock import SECOND, interval
-from weaklink.harness.contracts.database import (
+from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.base.errors import WorldError, nearest
+from weaklink.harness.contracts.external_system import (
     Client,
     Database,
     Launch,
@@ -36,18 +37,17 @@ from weaklink.harness.contracts.database import (
     Seen,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.error import WorldError, nearest
-from weaklink.harness.live.hosts.probe import modules
-from weaklink.harness.settings import SCRIPTS
-from weaklink.systems.external.asking import Asking, asking
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.drivers.live.hosts.probe import modules
+from weaklink.harness.plan.tunables import SCRIPTS
+from weaklink.systems.external.bootstrap import Forming, run
+from weaklink.systems.external.client_config import Asking, asking
 from weaklink.systems.external.clients.http import Http
+from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.template import picked, words_at, written
-from weaklink.systems.external.clients.text import Text
-from weaklink.systems.external.clients.transport import Connection
-from weaklink.systems.external.forming import Forming, run
-from weaklink.systems.external.naming import Command, Names, arguments, written_in
+from weaklink.systems.external.clients.text_protocol import Text
+from weaklink.systems.external.placeholders import Command, Names, arguments, written_in
 
 CLIENT = "client"  # the port to which clients come
 PORT_UNTOLD = "nothing tells a node where to listen: write {client} where it takes its port"

@@ -27,8 +27,8 @@ from typing import Any
 from msgspec import UNSET, json
 from msgspec.structs import replace
 
-from weaklink.harness.clock import SECOND, interval
-from weaklink.harness.contracts.database import (
+from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.contracts.external_system import (
     Client,
     Database,
     Launch,
@@ -40,8 +40,8 @@ from weaklink.harness.contracts.database import (
     error_text,
     secret,
 )
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op, fail, info, ok
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op, fail, info, ok
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # that on the path wants a user of its own
 USER = "weaklink"

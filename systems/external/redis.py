@@ -27,8 +27,8 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, interval
-from weaklink.harness.contracts.database import (
+from weaklink.harness.base.durations import MS, interval
+from weaklink.harness.contracts.external_system import (
     Client,
     Database,
     Launch,
@@ -43,9 +43,9 @@ from weaklink.harness.contracts.database import (
     value_of,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import everyone, managers_beside
-from weaklink.harness.op import Op, fail, info, ok
+from weaklink.harness.history.op import Op, fail, info, ok
 
 GROUP = "weaklink"  # what sentinels call the primary and its replicas
 PRIMARY = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", GROUP)

@@ -21,21 +21,29 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from weaklink.harness.clock import interval
-from weaklink.harness.contracts.database import Client, Database, Launch, Place, Places, Seen
+from weaklink.harness.base.durations import interval
+from weaklink.harness.base.errors import WorldError, nearest
+from weaklink.harness.base.plugins import own
+from weaklink.harness.contracts.external_system import Client, Database, Launch, Place, Places, Seen
 from weaklink.harness.contracts.nemesis import COUNTS, ROLES, Role
-from weaklink.harness.contracts.protocol import NodeId
+from weaklink.harness.contracts.op_templates import operations
+from weaklink.harness.contracts.properties import Promise
+from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import MOST, everyone, node_names
-from weaklink.harness.drawn import operations
-from weaklink.harness.error import WorldError, nearest
-from weaklink.harness.op import OK, invoke
-from weaklink.harness.own_module import own
-from weaklink.harness.promise import Promise
+from weaklink.harness.history.op import OK, invoke
 from weaklink.systems import DATABASES
-from weaklink.systems.external.calls import HTTP, REDIS, RUN, SQL, Call, CallClient, Target
-from weaklink.systems.external.clients.answer import HeardClient, Texts
+from weaklink.systems.external.clients.outcome import HeardClient, Texts
 from weaklink.systems.external.clients.template import READS
 from weaklink.systems.external.program import Program
+from weaklink.systems.external.service_request import (
+    HTTP,
+    REDIS,
+    RUN,
+    SQL,
+    Call,
+    CallClient,
+    Target,
+)
 from weaklink.systems.external.sql import SqlDatabase
 
 # Words that mean something else already, in commands or as targets of faults.

@@ -23,10 +23,10 @@ from typing import Any, Protocol
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from weaklink.harness.clock import interval
-from weaklink.harness.contracts.database import Database, Place, error_text, in_order, secret
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op, fail, info, ok
+from weaklink.harness.base.durations import interval
+from weaklink.harness.contracts.external_system import Database, Place, error_text, in_order, secret
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op, fail, info, ok
 
 READS = frozenset({"read", "elements", "r"})  # operations and parts of them that change nothing
 CONNECTING = 1  # seconds

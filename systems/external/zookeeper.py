@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Any
 from msgspec import UNSET, json
 from msgspec.structs import replace
 
-from weaklink.harness.clock import SECOND, interval
-from weaklink.harness.contracts.database import (
+from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.contracts.external_system import (
     Client,
     Database,
     Launch,
@@ -36,8 +36,8 @@ from weaklink.harness.contracts.database import (
     value_of,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.op import Op, fail, info, invoke, ok
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op, fail, info, invoke, ok
 
 if TYPE_CHECKING:
     from weaklink.systems.external.kazoo_session import Reply, Session

@@ -15,13 +15,13 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from weaklink.harness.clock import Nanos, duration
-from weaklink.harness.contracts.protocol import ClientCore, Core, NodeId
-from weaklink.harness.contracts.speaking import Body, Envelope, Service
+from weaklink.harness.base.durations import Nanos, duration
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.client.coroutine import Ask, Running, Script
+from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
+from weaklink.harness.contracts.stdio_node import Body, Envelope, Service
 from weaklink.harness.contracts.system import System, node_names
-from weaklink.harness.error import nearest
-from weaklink.harness.op import Op, fail, info, ok
-from weaklink.harness.script import Ask, Running, Script
+from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.maelstrom.services import services
 
 # Errors after which an operation certainly did not happen; after all others it may have.

@@ -9,11 +9,11 @@ from bisect import bisect_left
 from collections.abc import Mapping
 from typing import cast
 
-from weaklink.harness.contracts.protocol import Core, NodeId
-from weaklink.harness.error import InvariantViolated
-from weaklink.systems.raft.host import Host
+from weaklink.harness.base.errors import InvariantViolated
+from weaklink.harness.contracts.state_machine import Core, NodeId
 from weaklink.systems.raft.message import Members
 from weaklink.systems.raft.raft import Raft
+from weaklink.systems.raft.replicated_service import Host
 
 AGAIN = 50  # entries that are looked at again, since another may have been put before the last
 UNSEEN = -1  # the term of an entry that was committed and left out between two looks

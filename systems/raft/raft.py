@@ -26,8 +26,8 @@ from typing import Any, Generic
 
 from msgspec import Struct
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import (
     Compact,
     Effect,
     Message,

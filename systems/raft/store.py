@@ -22,8 +22,10 @@ from typing import Any, Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clock import MS, SECOND, Nanos, interval
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import MS, SECOND, Nanos, interval
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.client.coroutine import TIMER, Ask, Reply, Running, Script, Sleep
+from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientCore,
     Core,
@@ -33,12 +35,20 @@ from weaklink.harness.contracts.protocol import (
     SetTimer,
 )
 from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
-from weaklink.harness.error import UserError
-from weaklink.harness.op import Op, fail, ok
-from weaklink.harness.script import TIMER, Ask, Reply, Running, Script, Sleep
-from weaklink.systems.raft.host import Host, Retention
+from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.raft.invariant import ReplicaInvariants
-from weaklink.systems.raft.machine import (
+from weaklink.systems.raft.message import (
+    Administer,
+    Administered,
+    C,
+    Entry,
+    index_of,
+    record_types,
+    wire_types,
+)
+from weaklink.systems.raft.raft import Timing
+from weaklink.systems.raft.replicated_service import Host, Retention
+from weaklink.systems.raft.state_machine import (
     Add,
     Command,
     Done,
@@ -50,16 +60,6 @@ from weaklink.systems.raft.machine import (
     Value,
     Values,
 )
-from weaklink.systems.raft.message import (
-    Administer,
-    Administered,
-    C,
-    Entry,
-    index_of,
-    record_types,
-    wire_types,
-)
-from weaklink.systems.raft.raft import Timing
 
 ADMINISTRATION = frozenset({"add-node", "remove-node", "transfer"})
 INDEX, LEASE = MODES = ("index", "lease")  # of reads

@@ -13,8 +13,8 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
@@ -23,8 +23,8 @@ from weaklink.harness.contracts.protocol import (
     Send,
     SetTimer,
 )
-from weaklink.harness.op import Op, fail, info, ok, seen
-from weaklink.systems.zookeeper.command import (
+from weaklink.harness.history.op import Op, fail, info, ok, seen
+from weaklink.systems.zookeeper.message import (
     ANY_VERSION,
     FIRES,
     WRITES,

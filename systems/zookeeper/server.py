@@ -11,11 +11,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from weaklink.harness.clock import MS, Nanos
-from weaklink.harness.contracts.protocol import Effect, NodeId, Record
-from weaklink.systems.raft.host import Host
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import Effect, NodeId, Record
 from weaklink.systems.raft.message import Entry, index_of
-from weaklink.systems.zookeeper.command import (
+from weaklink.systems.raft.replicated_service import Host
+from weaklink.systems.zookeeper.message import (
     CHILD,
     DATA,
     EXIST,
@@ -45,7 +45,7 @@ from weaklink.systems.zookeeper.command import (
     Welcome,
     watch_of,
 )
-from weaklink.systems.zookeeper.machine import SESSION_EXPIRED, Answered, Machine
+from weaklink.systems.zookeeper.state_machine import SESSION_EXPIRED, Answered, Machine
 from weaklink.systems.zookeeper.znodes import Change, Znode
 
 EARLY = 1000  # requests kept that came before their turn

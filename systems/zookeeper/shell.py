@@ -7,14 +7,14 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.harness.clock import Nanos, show
-from weaklink.harness.contracts.protocol import Dump, NodeId
+from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.contracts.system import System
-from weaklink.harness.error import UserError, nearest
-from weaklink.harness.op import INFO, OK, Op, ok
-from weaklink.harness.shell.dialect import CONNECT, GIVEN_UP, Request, Touch, Usage
+from weaklink.harness.history.op import INFO, OK, Op, ok
+from weaklink.harness.shell.command_set import CONNECT, GIVEN_UP, Request, Touch, Usage
 from weaklink.systems.zookeeper.client import ATTACHED, IDLE, Link, Running, ZooKeeperClient
-from weaklink.systems.zookeeper.command import ANY_VERSION, Exists
+from weaklink.systems.zookeeper.message import ANY_VERSION, Exists
 from weaklink.systems.zookeeper.system import ZooKeeper
 from weaklink.systems.zookeeper.znodes import is_path, split
 
@@ -54,7 +54,7 @@ ERRORS = {
 
 
 class Shell:
-    """A harness.shell.dialect.Dialect. A node that is cut off answers reads for a session's
+    """A harness.shell.command_set.Dialect. A node that is cut off answers reads for a session's
     timeout, so that is long enough for a person; an operation's own is short."""
 
     usages = USAGES

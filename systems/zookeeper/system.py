@@ -45,17 +45,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from random import Random
 
-from weaklink.harness.clock import interval
-from weaklink.harness.contracts.protocol import ClientCore, Core, NodeId
+from weaklink.harness.base.durations import interval
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
 from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
-from weaklink.harness.error import UserError
-from weaklink.systems.raft.host import Retention
 from weaklink.systems.raft.invariant import ReplicaInvariants
 from weaklink.systems.raft.message import record_types, wire_types
 from weaklink.systems.raft.raft import Timing
+from weaklink.systems.raft.replicated_service import Retention
 from weaklink.systems.raft.store import ADMINISTRATION, PATIENT, Administrable
 from weaklink.systems.zookeeper.client import ZooKeeperClient
-from weaklink.systems.zookeeper.command import (
+from weaklink.systems.zookeeper.message import (
     Command,
     Forward,
     Heard,
@@ -71,8 +71,8 @@ from weaklink.systems.zookeeper.command import (
     Welcome,
     Write,
 )
-from weaklink.systems.zookeeper.machine import Machine
 from weaklink.systems.zookeeper.server import Server
+from weaklink.systems.zookeeper.state_machine import Machine
 from weaklink.systems.zookeeper.znodes import MEMORY
 
 READ_MODES = ("plain", "sync")

@@ -8,8 +8,8 @@ from typing import Any
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from weaklink.systems.raft.machine import mark
-from weaklink.systems.zookeeper.command import (
+from weaklink.systems.raft.state_machine import mark
+from weaklink.systems.zookeeper.message import (
     ANY_VERSION,
     Check,
     Close,

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from weaklink import for_plans
-from weaklink.harness.clock import duration
-from weaklink.harness.contracts.database import Client, Database, Launch, Place, Places, Seen
+from weaklink.harness.base.durations import duration
+from weaklink.harness.contracts.external_system import Client, Database, Launch, Place, Places, Seen
 from weaklink.harness.contracts.system import node_names
-from weaklink.harness.op import Op, ok, seen
+from weaklink.harness.history.op import Op, ok, seen
 from weaklink.harness.testing.echo import Echo
 
 NODE = Path(__file__).with_name("echo_node.py")

@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 
 from weaklink.harness.contracts.nemesis import ACTIONS
-from weaklink.harness.live.driver import LiveDriver
-from weaklink.harness.sim.driver import SimDriver
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.drivers.process_sim.driver import WorldDriver
+from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.testing.driver_conformance import (
     OF_PROGRAMS,
     PROMISES,
     keep,
     processes_share_a_client,
 )
-from weaklink.harness.world.driver import WorldDriver
 
 PROGRAM = {"system": "tests.conformance.echo_program:EchoProgram", "needs": ACTIONS}
 DRIVERS = [SimDriver, pytest.param(LiveDriver, marks=pytest.mark.live)]

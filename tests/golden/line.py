@@ -7,8 +7,8 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import fields
 
-from weaklink.harness.clock import MS
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     Complete,
     Effect,
@@ -18,11 +18,11 @@ from weaklink.harness.contracts.protocol import (
     Send,
     SetTimer,
 )
-from weaklink.harness.op import Op
-from weaklink.systems.craq.layout import Layout
+from weaklink.harness.history.op import Op
+from weaklink.systems.craq.cluster_config import Layout
 from weaklink.systems.craq.message import Entry as Link
 from weaklink.systems.raft.message import INDEX_BITS, Entry, Members, index_of
-from weaklink.systems.zookeeper.command import Stat
+from weaklink.systems.zookeeper.message import Stat
 
 POSITIONS = frozenset({"position", "zxid", "seen", "floor", "czxid", "mzxid", "pzxid"})
 RANDOM = frozenset({"mark", "token"})  # numbers drawn at random: said as #1, #2, ...

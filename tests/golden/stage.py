@@ -13,8 +13,8 @@ from typing import Any
 from msgspec import json
 
 from tests.golden.line import Words
-from weaklink.harness.clock import Nanos, duration
-from weaklink.harness.contracts.protocol import (
+from weaklink.harness.base.durations import Nanos, duration
+from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientCore,
     Compact,
@@ -26,10 +26,10 @@ from weaklink.harness.contracts.protocol import (
     Snapshot,
 )
 from weaklink.harness.contracts.system import Invariants, everyone
-from weaklink.harness.op import invoke
+from weaklink.harness.history.op import invoke
 from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.system import Craq
-from weaklink.systems.raft.host import Host
+from weaklink.systems.raft.replicated_service import Host
 from weaklink.systems.raft.store import RaftStore
 from weaklink.systems.zookeeper.system import ZooKeeper
 

@@ -10,7 +10,7 @@ from difflib import unified_diff
 from pathlib import Path
 
 from tests.golden.stage import Misread, Plant, Stage
-from weaklink.harness.error import InvariantViolated
+from weaklink.harness.base.errors import InvariantViolated
 
 FOLDER = Path(__file__).parent
 

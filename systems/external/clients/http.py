@@ -10,10 +10,11 @@ from urllib.parse import urlsplit
 import httpx
 from msgspec import UNSET, Struct, UnsetType
 
-from weaklink.harness.contracts.database import Client, Place, error_text, value_of
-from weaklink.harness.error import WorldError, shortened
-from weaklink.harness.op import Op, ok
-from weaklink.systems.external.clients.answer import REFUSALS, Refused, Unsure, granted
+from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.contracts.external_system import Client, Place, error_text, value_of
+from weaklink.harness.history.op import Op, ok
+from weaklink.systems.external.clients.http_transport import Connection
+from weaklink.systems.external.clients.outcome import REFUSALS, Refused, Unsure, granted
 from weaklink.systems.external.clients.template import (
     READS,
     TAKES,
@@ -23,7 +24,6 @@ from weaklink.systems.external.clients.template import (
     words_of,
     written,
 )
-from weaklink.systems.external.clients.transport import Connection
 
 METHODS = ("get", "put", "post", "patch", "delete")
 REDIRECTS = (301, 302, 307, 308)

@@ -7,11 +7,11 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from weaklink.harness.contracts.database import Client, Place, error_text
-from weaklink.harness.contracts.protocol import NodeId
-from weaklink.harness.error import WorldError, shortened
-from weaklink.harness.op import Op, ok
-from weaklink.systems.external.clients.answer import Refused, granted
+from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.contracts.external_system import Client, Place, error_text
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.op import Op, ok
+from weaklink.systems.external.clients.outcome import Refused, granted
 from weaklink.systems.external.clients.template import READS, TAKES, example, filled, words_of
 
 

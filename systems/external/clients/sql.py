@@ -14,11 +14,11 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.database import Client, Library, Place
-from weaklink.harness.error import WorldError
-from weaklink.harness.op import Op
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.contracts.external_system import Client, Library, Place
+from weaklink.harness.history.op import Op
 from weaklink.systems.external import galera, postgres, sql
-from weaklink.systems.external.clients.answer import REFUSALS, Refused, granted
+from weaklink.systems.external.clients.outcome import REFUSALS, Refused, granted
 from weaklink.systems.external.clients.template import (
     READS,
     TAKES,
@@ -178,7 +178,7 @@ def _answer(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
     """What an operation is answered, whose last statement returned these rows; None: it was none
     that returns any. Raises Refused.
 
-    >>> from weaklink.harness.op import invoke
+    >>> from weaklink.harness.history.op import invoke
     >>> _answer(invoke("read", key=1), [(5,)]), _answer(invoke("read", key=1), [])
     (5, None)
     >>> _answer(invoke("read"), [("a", 5), ("b", 7)]), _answer(invoke("elements", key=1), [(5,)])

@@ -11,8 +11,8 @@ from urllib.parse import quote
 
 from msgspec import UNSET
 
-from weaklink.harness.contracts.database import Place
-from weaklink.harness.op import Op, invoke
+from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.history.op import Op, invoke
 
 READS = frozenset(("read", "get", "elements"))  # operations that change nothing, by their names
 TAKES = frozenset(("dequeue", "drain", "acquire"))  # those that change something and are told what

@@ -1,1 +1,0 @@
-"""What bench/checker.py is made of: rows beside Porcupine's, how one is measured, the table."""

@@ -1,0 +1,2 @@
+"""What bench/performance/checker.py is made of: rows beside Porcupine's, how one is measured, the
+table."""

@@ -1,0 +1,56 @@
+"""How fast programs run in the simulated world: simulated seconds for a second of one core, with
+three nodes and 50 operations a second over HTTP, judging included.
+
+    python -m bench.performance.process_sim [RUNS]
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import sys
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.drivers.process_sim import fork_server
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run import run_plan
+
+USUAL = 1.1  # seconds for LOOP, on the machine that the aim of 10 is for
+LOOP = "s = 0\nfor i in range(10_000_000):\n    s += i * i"
+
+
+def spent() -> float:
+    """Seconds of the processor, here and in all processes that were started."""
+    fork_server.close()  # whose forks count once it has ended
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children.ru_utime + children.ru_stime
+
+
+def loop() -> float:
+    begun = time.process_time()
+    exec(LOOP, {})
+    return time.process_time() - begun
+
+
+def main(runs: int) -> None:
+    os.chdir(Path(__file__).parents[2])
+    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})  # all its processes on one core
+    plan = load_plan(Path("docs/examples/kvd.yaml"), ["driver=sim", "rate=50", "time_limit=20s"])
+    slow, begun = loop(), spent()
+    for seed in range(runs):
+        came = run_plan(replace(plan, seed=seed), results=None, started=datetime.now(UTC))
+        assert not came.exit, came
+    took = spent() - begun
+    slow = (slow + loop()) / 2 / USUAL
+    speed = runs * plan.time_limit / SECOND / took  # the quiet time after the faults is left out
+    print(f"{speed:.1f} simulated seconds a second, in {runs} runs with their first start")
+    print(f"{speed * slow:.1f} on the usual machine, which is {slow:.1f} times as fast as this one")
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]) if sys.argv[1:] else 10)

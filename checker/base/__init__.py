@@ -1,0 +1,1 @@
+"""Building blocks for checkers: resource limits, JIT compilation and violations."""

@@ -1,0 +1,1 @@
+"""The linearizability checker: encoding, monitors, search and explanation."""

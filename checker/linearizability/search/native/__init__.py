@@ -1,0 +1,1 @@
+"""Search algorithms that run as compiled kernels."""

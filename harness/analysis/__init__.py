@@ -1,0 +1,1 @@
+"""Facts derived from a history: fault intervals, outages and state coverage."""

@@ -1,0 +1,1 @@
+"""Utilities that depend on nothing else in Weaklink: errors, durations, randomness."""

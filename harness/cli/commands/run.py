@@ -1,0 +1,238 @@
+"""`weaklink run` and `weaklink replay`: plans are run, and each run's verdict is said."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import Nanos, typed
+from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.base.exit_codes import (
+    EXIT_BROKEN,
+    EXIT_OK,
+    EXIT_WRONG,
+    worst_across,
+    worst_within,
+)
+from weaklink.harness.cli import summary
+from weaklink.harness.cli.execution import (
+    HERE,
+    Hands,
+    attempt,
+    outcome_of,
+    patience,
+    with_rights,
+)
+from weaklink.harness.cli.progress import counted, progress
+from weaklink.harness.cli.terminal import say, say_json
+from weaklink.harness.contracts.system import everyone
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.report import junit
+from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.build import load_plan, system_of
+from weaklink.harness.runner.plan_loader import Flags
+from weaklink.harness.runner.repro_command import program, replay_command, run_command
+from weaklink.harness.store.run_directory import HISTORY, contents
+from weaklink.harness.store.run_result import Judged, RunResult
+
+
+def run(
+    names: Sequence[str],
+    flags: Flags,
+    *,
+    json: bool,
+    report: Path | None,
+    hands: Hands = HERE,
+) -> int:
+    """Run every plan `test_count` times, with seeds from the plan's own upwards; the exit code.
+
+    Of many runs of one plan only those that fail are drawn: drawing takes longer than a simulated
+    run, and `weaklink report` draws any of them later.
+    `report` is the file of the JUnit XML. What is done when the user stops it is still reported.
+    """
+    outcomes: list[RunResult] = []
+    plans = plan_loader.load_all(names, flags, to_run=True)
+    if report is not None:
+        junit.write(report, [])  # what cannot be written is said now, not when all is over
+    work = [
+        replace(plan, seed=plan.seed + n) if n else plan
+        for plan in plans
+        for n in range(plan.test_count)
+    ]
+    work = list(hands.share(work))
+    if not work:
+        say("no run is in this share of the work", err=True)
+    jobs = min(len(work), hands.at_a_time(plans))
+    try:
+        if jobs > 1 or hands.cluster:
+            ended: dict[int, RunResult] = {}
+            with counted("all", "runs done") as shown:
+                do = partial(_quietly, flags)
+                try:
+                    for place, plan, outcome in hands.carry_out(do, work, jobs, patience):
+                        ended[place] = outcome_of(outcome, plan, run_command(plan, flags))
+                        while len(outcomes) in ended:  # they are said in their order
+                            shown.pause()
+                            _say(ended[len(outcomes)], work[len(outcomes)], json=json)
+                            outcomes.append(ended[len(outcomes)])
+                        shown.update(len(ended), len(work))
+                finally:  # where it was stopped, some have ended before their turn
+                    for place in sorted(ended)[len(outcomes) :]:
+                        _say(ended[place], work[place], json=json)
+                        outcomes.append(ended[place])
+        else:
+            outcomes.extend(one(plan, flags, json=json) for plan in work)
+    finally:
+        finish(outcomes, flags.results, report)
+    if not json and len(outcomes) > 1:
+        unseen = summary.never_seen(*(outcome.reached for outcome in outcomes))
+        summary.say_all(outcomes, [*_failures(outcomes), *unseen])
+    return worst_across([outcome.exit for outcome in outcomes])
+
+
+def one(plan: Plan, flags: Flags, *, json: bool, command: str | None = None) -> RunResult:
+    """Run a plan once and print its outcome."""
+    outcome = with_rights(partial(_showing, flags, command), plan)
+    _say(outcome, plan, json=json)
+    return outcome
+
+
+def _showing(flags: Flags, command: str | None, plan: Plan) -> RunResult:
+    """Run a plan once, and show how it goes."""
+    with progress(plan, f"{plan.name} (seed {plan.seed})") as shown:
+        return _quietly(flags, plan, command, shown.update)
+
+
+def _quietly(
+    flags: Flags,
+    plan: Plan,
+    command: str | None = None,
+    on_status: Callable[..., None] | None = None,
+) -> RunResult:
+    """Run a plan once, and print nothing."""
+    return attempt(
+        plan,
+        results=flags.results,
+        command=command or run_command(plan, flags),
+        keep="all" if plan.test_count == 1 else "history",
+        on_status=on_status,
+    )
+
+
+def _say(outcome: RunResult, plan: Plan, *, json: bool) -> None:
+    if json:
+        error = {"error": "; ".join(outcome.notes)} if outcome.exit == EXIT_BROKEN else {}
+        say_json(plain(plan, outcome.folder, outcome.results, outcome.exit) | error)
+    else:
+        summary.say_run(outcome, plan)
+
+
+def finish(
+    outcomes: Sequence[RunResult],
+    results: Path,
+    report: Path | None,
+    excused: Collection[int] = (),
+) -> None:
+    """Write the JUnit file, in which runs of `excused` exit codes do not fail, and
+    results/index.html."""
+    if report is not None:
+        junit.write(report, outcomes, excused)
+    if outcomes:
+        write_index(results)
+
+
+def write_index(results: Path) -> None:
+    """Write results/index.html; a page that cannot be drawn is no reason to fail."""
+    from weaklink.harness import report
+
+    try:
+        report.index(results, program())
+    except Exception as error:
+        say(f"{results}/index.html could not be written: {error}", err=True)
+
+
+def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> int:
+    """Run a kept run again, once, from its plan.yaml. In the simulator the history must be the
+    same, byte for byte; where it is not, the exit code is at least 1. Where a `node` is given,
+    somebody looks at its program at this moment of the run."""
+    folder = plan_loader.run_folder(name, results or Path("results"))
+    plan = load_plan(folder / "plan.yaml", ["test_count=1"], to_run=True)
+    if node:
+        plan = replace(plan, debug=_to_debug(plan, node, at))
+    flags = Flags(results=results or plan_loader.results_of(folder))
+    command = replay_command(folder, plan)
+    outcome = one(plan, flags, json=False, command=command)
+    finish([outcome], flags.results, None)
+    same = _compare(folder, outcome) if plan.driver == "sim" else EXIT_OK
+    return worst_within([outcome.exit, same])
+
+
+def _to_debug(plan: Plan, node: str, at: str) -> tuple[str, Nanos]:
+    """Which node is stopped, and when. Raises UserError where that cannot be done."""
+    if plan.driver != "sim":
+        raise UserError("--debug: this run is live, and only simulated ones can be stopped")
+    if plan.system.name not in (PROGRAM, SERVICES):
+        raise UserError(f"--debug: {plan.system.name} has no processes: only programs are stopped")
+    nodes = everyone(system_of(plan))
+    if node not in nodes:
+        raise UserError(f"--debug: no node is called {node!r}; {nearest(node, list(nodes))}")
+    if not sys.stdin.isatty():
+        raise UserError("--debug: this is no terminal, so nobody could look")
+    try:
+        return node, typed(at)
+    except ValueError as error:
+        raise UserError(f"--at: {error}") from None
+
+
+def _compare(folder: Path, outcome: RunResult) -> int:
+    """Say whether the replayed history is the recorded one; 0 if it is, or cannot be known."""
+    old = folder / HISTORY
+    if outcome.folder is None or not old.is_file():
+        say(f"{folder} keeps no {HISTORY}: nothing to compare with")
+        return EXIT_OK
+    recorded, again = contents(old), contents(outcome.folder / HISTORY)
+    if recorded == again:
+        lines = recorded.count(b"\n")
+        say(f"the same history, byte for byte ({lines:,} lines)")
+        return EXIT_OK
+    where = _first_difference(recorded.splitlines(), again.splitlines())
+    say(
+        f"NOT the same history: it differs from line {where} on "
+        f"({old}, {outcome.folder / HISTORY}). Is this the code that recorded it?"
+    )
+    return EXIT_WRONG
+
+
+def _first_difference(a: Sequence[bytes], b: Sequence[bytes]) -> int:
+    pairs = enumerate(zip(a, b, strict=False), 1)
+    return next((i for i, (x, y) in pairs if x != y), min(len(a), len(b)) + 1)
+
+
+def _failures(outcomes: Sequence[RunResult]) -> list[str]:
+    """A line for each run that did not come out as expected, with the command again."""
+    failed = [outcome for outcome in outcomes if outcome.exit]
+    return [
+        f"{summary.count([run.exit])}: {run.plan}, seed {run.seed}: {run.command}" for run in failed
+    ]
+
+
+def plain(
+    plan: Plan, folder: Path | None, results: Mapping[str, Judged], code: int
+) -> dict[str, Any]:
+    """A run as `--json` prints it: each check's verdict, what was expected, and the cause."""
+    return {
+        "plan": plan.name,
+        "seed": plan.seed,
+        "driver": plan.driver,
+        "folder": str(folder) if folder else None,
+        "results": {
+            name: {"verdict": one.verdict, "expected": one.expected, "cause": one.cause}
+            for name, one in results.items()
+        },
+        "exit": code,
+    }

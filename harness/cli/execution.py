@@ -1,0 +1,201 @@
+"""One run, whatever becomes of it, and who does many of them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from itertools import islice
+from pathlib import Path
+from typing import TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import HistoryError, UserError, WeaklinkError, WorldError
+from weaklink.harness.base.exit_codes import EXIT_BROKEN
+from weaklink.harness.cli.terminal import one_line, write_traceback
+from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.mutation.client import Lie
+from weaklink.harness.plan.redaction import Secrets
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.build import system_name
+from weaklink.harness.runner.host_capabilities import pip
+from weaklink.harness.runner.process_pool import carry_out, cores
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.store.run_directory import load_history, load_run, open_run, save_early
+from weaklink.harness.store.run_result import RunResult, unfinished
+from weaklink.harness.store.signature import reason
+from weaklink.systems import REGISTRY
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class Hands(Struct, frozen=True):
+    """Who does the work: `jobs` processes of this machine, or the Dask `cluster` at this address.
+    Of what there is to do they take the `shard`, "K/N": every Nth piece, from the Kth."""
+
+    jobs: int | None = None
+    shard: str = ""
+    cluster: str = ""
+
+    def share(self, work: Iterable[T]) -> Iterable[T]:
+        """The pieces that are theirs. Raises UserError."""
+        if not self.shard:
+            return work
+        match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", self.shard)
+        if match is None or not 1 <= int(match[1]) <= int(match[2]):
+            raise UserError(f"--shard: expected K/N, such as 2/4, got {self.shard!r}")
+        return islice(work, int(match[1]) - 1, None, int(match[2]))
+
+    def at_a_time(self, plans: Sequence[Plan]) -> int:
+        """How many runs of these plans there are at a time. Where nobody says, simulated ones are
+        on all processors, and of live ones, which take time and ports of this machine, there is
+        one; 0 for a cluster, which knows."""
+        if self.jobs or self.cluster:
+            return self.jobs or 0
+        return cores() if all(plan.driver == "sim" for plan in plans) else 1
+
+    def carry_out(
+        self, do: Callable[[T], R], work: Iterable[T], jobs: int, patience: Callable[[T], float]
+    ) -> Iterator[tuple[int, T, R | WorldError]]:
+        """As `crew.carry_out`. Raises UserError where there is no Dask."""
+        if not self.cluster:
+            return carry_out(do, work, jobs, patience)
+        try:
+            from weaklink.harness.cli.executors import dask as cluster
+        except ModuleNotFoundError as error:
+            raise UserError(f"--cluster: {error}: {pip('distributed')}") from error
+        return cluster.carry_out(self.cluster, do, work, jobs, patience)
+
+
+HERE = Hands()  # all of the work
+
+
+def patience(plan: Plan) -> float:
+    """Seconds after which nobody waits for a run any more."""
+    return 300 + 5 * (plan.time_limit + plan.recovery) / SECOND
+
+
+def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:
+    """`do(plan)`; in a process of its own, where only such a one may make the networks that the
+    plan's nodes are to have. Raises what it raises, and WorldError where that process ends."""
+    is_bundled = plan.system.name in REGISTRY
+    is_here = plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
+    is_at_hand = plan.system.name.startswith("__main__:")  # which another process cannot import
+    if plan.driver != "live" or not is_here or is_at_hand or not unshare.may_take_rights():
+        return do(plan)
+    return apart(do, plan)
+
+
+def apart(do: Callable[[Plan], R], plan: Plan) -> R:
+    """`do(plan)` in a process of its own. Raises what it raises, and WorldError where that process
+    ends."""
+    ((_, _, came),) = carry_out(do, [plan], 1, patience)
+    if isinstance(came, WorldError):
+        raise came
+    return came
+
+
+def attempt(
+    plan: Plan,
+    *,
+    results: Path,
+    command: str,
+    keep: str = "all",
+    known: Collection[str] = (),
+    on_status: Callable[..., None] | None = None,
+    lie: Lie | None = None,
+) -> RunResult:
+    """Run a plan once, with a `lie` if one is given. A harness or machine that fails gives an
+    outcome with exit 255, the reason in its notes and the traceback in weaklink.log.
+
+    Raises UserError, which is no run's fault (but not HistoryError: the history is our own), and
+    KeyboardInterrupt with a note of what was kept.
+    """
+    folder: Path | None = None
+
+    def opened(path: Path) -> None:
+        nonlocal folder
+        folder = path
+
+    started = datetime.now().astimezone()
+    try:
+        return run_plan(
+            plan,
+            results=results,
+            started=started,
+            keep=keep,
+            known=known,
+            on_status=on_status,
+            command=command,
+            on_folder=opened,
+            lie=lie,
+        )
+    except KeyboardInterrupt as error:
+        what = f"its history so far is kept in {folder}; again" if folder else "not finished"
+        error.add_note(f"{what}: {command}")
+        raise
+    except (Exception, SystemExit) as error:  # a system of the user's own may want to exit
+        if isinstance(error, UserError) and not isinstance(error, HistoryError):
+            raise
+        secrets = Secrets(plan)
+        what = secrets.hidden(str(error) if isinstance(error, WeaklinkError) else one_line(error))
+        log = write_traceback(folder or results)
+        secrets.hide_in([log] if log else [])
+        outcome = broken(plan, started, folder, command, what)
+        if folder is not None:
+            with suppress(UserError):
+                outcome = replace(outcome, ops=len(load_run(folder).history.calls))
+        if log:
+            outcome = replace(outcome, notes=(f"{what} (all of it: {log})",))
+        if folder is None and outcome.failure not in known:  # to have its plan tried again
+            with suppress(UserError):
+                folder = open_run(results, plan, started, command).path
+                outcome = replace(outcome, folder=folder)
+        if folder is not None:
+            save_early(folder, outcome)
+            if outcome.failure not in known:
+                _write_brief(folder, plan, outcome)
+        return outcome
+
+
+def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
+    """The brief of a run that broke off. What broke the run may break this, too."""
+    from weaklink.harness.report import failure_report
+
+    with suppress(Exception):
+        history = load_history(folder, {})
+        failure_report.write(
+            folder, plan, history, {}, {}, command=outcome.command, broke=outcome.notes[0]
+        )
+
+
+def outcome_of(outcome: RunResult | WorldError, plan: Plan, command: str) -> RunResult:
+    """The outcome of a run, which is broken where its process was lost."""
+    if isinstance(outcome, RunResult):
+        return outcome
+    return broken(plan, datetime.now().astimezone(), None, command, str(outcome))
+
+
+def broken(plan: Plan, started: datetime, folder: Path | None, command: str, why: str) -> RunResult:
+    """The outcome of a run that the harness did not bring to its end."""
+    return RunResult(
+        plan=plan.name,
+        title=plan.title,
+        seed=plan.seed,
+        driver=plan.driver,
+        started=started.isoformat(),
+        folder=folder,
+        results={},
+        exit=EXIT_BROKEN,
+        duration_s=round((datetime.now().astimezone() - started).total_seconds(), 3),
+        ops=0,
+        command=command,
+        failure=f"{system_name(plan)}: broke off: {reason(why, whole=True)}",
+        headline=unfinished(why),
+        notes=(why,),
+    )

@@ -1,0 +1,1 @@
+"""Executors that distribute runs over several machines."""

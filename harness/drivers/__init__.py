@@ -1,0 +1,1 @@
+"""Drivers, which execute a test: in simulation or with real processes."""

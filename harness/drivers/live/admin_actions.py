@@ -1,0 +1,119 @@
+"""What operators do to databases and programs: another version or setting, a backup, and the way
+back from it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.contracts.external_system import Database, Place, Places
+from weaklink.harness.contracts.nemesis import Load, Run, Save
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.contracts.system import everyone
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.cluster import Member
+from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
+
+ASK_LIMIT = 1.0  # seconds for a node to say its version
+
+Laid = tuple[Place, Places, str]  # where a node is, where it sees all, and its folder
+Command = Callable[[Place, Places, str, str], Sequence[str]]  # the last is the backup's file
+
+
+class Operator:
+    """The operator of one run. `laid` says where nodes are."""
+
+    def __init__(self, setup: Setup, database: Database, laid: Callable[[Member], Laid]) -> None:
+        self._setup, self._database, self._laid = setup, database, laid
+        self._changed: dict[NodeId, Database] = {}
+        self._backup = b""
+        self._running: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}  # by tag
+
+    def database(self, node: NodeId) -> Database:
+        """By what a node is started: the plan's own database, or that which it was changed to."""
+        return self._changed.get(node, self._database)
+
+    def made(self, member: Member, to: Mapping[str, Any]) -> Database:
+        """The database whose service has these options, too. Raises WorldError where it would start
+        the node as before."""
+        now = self._setup.changed(member.name, to) if to else self._database
+        assert isinstance(now, Database)
+        now.part(member.name).replaced = self._database.part(member.name).replaced
+        if now.launch(*self._laid(member)) == self.database(member.name).launch(
+            *self._laid(member)
+        ):
+            raise WorldError(f"{member.name} would be started as before")
+        return now
+
+    async def change(self, member: Member, to: Database) -> dict[str, str]:
+        """Have a node be started by this from now on; the proof is its version until then."""
+        self._changed[member.name] = to
+        return await self.version(member, "was")
+
+    async def version(self, member: Member, when: str) -> dict[str, str]:
+        """What a node that was changed says of its version, under this name; nothing where it does
+        not."""
+        version, name = "", member.name
+        if name in self._changed and member.running is not None and not member.paused:
+            with contextlib.suppress(Exception):
+                async with asyncio.timeout(ASK_LIMIT):
+                    version = await self._database.part(name).version(self._laid(member)[0])
+        return {when: version} if version else {}
+
+    async def back_up(self, action: Save | Load, member: Member) -> dict[str, int]:
+        """Have a node take a backup, which is kept for all; or make its data of that. It keeps its
+        own data where that fails. Raises WorldError."""
+        call, part = member.host.call, self._database.part(member.name)
+        folder, before = f"{member.folder}/backup", f"{member.data}.old"
+        file = f"{folder}/all"
+        if isinstance(action, Save):
+            await call(host_files.remove, folder)
+            await call(host_files.make, folder)
+            await self._run(member, part, part.backup, file)
+            self._backup = await call(host_files.read, file)
+            if not self._backup:
+                raise WorldError(f"{member.name}: there is nothing in its backup")
+            return {"bytes": len(self._backup)}
+        await call(host_files.write, file, self._backup)
+        await call(host_files.move, member.data, before)
+        try:
+            await self._run(member, part, part.restore, file)
+        except WorldError:
+            await call(host_files.move, before, member.data)
+            raise
+        finally:
+            await call(host_files.remove, before)
+        return {"restored": 1}
+
+    def begin(
+        self, run: Run, host: Host, words: Mapping[str, str], over: Callable[[], None]
+    ) -> None:
+        """Have a command with these words run on a host; `over` is called when it has ended."""
+        command = [re.sub(r"\{(\w+)\}", lambda it: words.get(it[1], it[0]), w) for w in run.command]
+        task = asyncio.create_task(host.run(command, limit=run.limit / SECOND))
+        task.add_done_callback(lambda _: over())
+        self._running[run.tag] = command, task
+
+    async def finish(self, tag: str) -> dict[str, int]:
+        """Wait for the end of a command. Raises WorldError where that is not 0."""
+        command, task = self._running.pop(tag)
+        ran = await task
+        if ran.code:
+            raise WorldError(f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}")
+        return {"exit": 0}
+
+    async def _run(self, member: Member, part: Database, make: Command, file: str) -> None:
+        """Run a command on a node's host. Raises WorldError where it fails."""
+        me, places, folder = self._laid(member)
+        own = {name: places[name] for name in everyone(part)}
+        command = make(me, own, folder, file)
+        ran = await member.host.run(command, limit=part.wait)
+        if ran.code:
+            raise WorldError(f"{member.name}: {shlex.join(command)}: {ran.text}")

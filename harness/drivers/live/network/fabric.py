@@ -1,0 +1,62 @@
+"""The fabric: what lies between nodes, and between nodes and clients, and can be cut or disturbed.
+
+There are four kinds: a proxy of the harness, through which every message goes as a whole frame
+(proxied.py); what the hosts' kernels have, a packet filter and perhaps netem (filtered.py); relays
+of the harness, which pass on streams of bytes between programs of others (relayed.py); and for
+programs that speak by lines the controller itself (harness.drivers.live.stdio_cluster).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from weaklink.harness.contracts.nemesis import Cut, Shape
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.drivers.live.network.connections import Place
+
+
+class Fabric:
+    """The network between a run's nodes, and between nodes and clients. Every kind can `disturb`
+    and `mend`; where it has nothing to open, to tell or to count, it leaves that as it is here."""
+
+    kind: str
+
+    async def open(self) -> None:
+        """Lay the links between all nodes. Raises WorldError."""
+
+    def ports(self, node: NodeId) -> tuple[int, int]:
+        """The ports on which a node is to listen, for nodes and for clients; 0 for any."""
+        return 0, 0
+
+    def peers(self, node: NodeId) -> Mapping[NodeId, Place]:
+        """The addresses at which a node reaches the others."""
+        return {}
+
+    def clients(self) -> Mapping[NodeId, Place]:
+        """The addresses at which clients reach each node."""
+        return {}
+
+    async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
+        """Connect a node that listens on these ports; returns when it can be reached."""
+
+    async def detach(self, node: NodeId) -> None:
+        """Disconnect a node that is gone."""
+
+    def able(self, action: Cut | Shape) -> str:
+        """Why the fabric cannot carry out this action; "" if it can."""
+        return ""
+
+    async def disturb(self, action: Cut | Shape) -> None:
+        """Put it in force, on all its links. Raises WorldError."""
+        raise NotImplementedError
+
+    async def mend(self, tag: str) -> dict[str, int]:
+        """End what is in force under this tag; its counts. Raises WorldError."""
+        raise NotImplementedError
+
+    async def close(self) -> None:
+        """Leave no trace of itself on the hosts. What it started there is theirs to end."""
+
+    async def traffic(self) -> dict[str, int]:
+        """The traffic so far, as figures of the run."""
+        return {}

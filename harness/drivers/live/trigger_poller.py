@@ -1,0 +1,48 @@
+"""Looking at a program's log and files again and again, for the moments that faults wait for.
+
+So a fault comes some milliseconds late, and a file that is gone again by then is missed. In a
+simulated world, programs in Python need none of this: they stop at the very moment
+(harness/drivers/process_sim/driver.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
+
+EVERY = 0.002  # seconds between two looks, at least
+SHARE = 0.05  # of the controller's time that the looks at one node may take
+SIMULATED = 0.05  # seconds between two looks in a simulated world, where a look takes no time
+
+
+async def look_out(
+    awaited: Awaited, node: NodeId, host: Host, runs: Callable[[], bool], *, is_simulated: bool
+) -> None:
+    """Tell `awaited` what a node logs and writes from now on, while it `runs`. Never returns."""
+    log, data = (os.path.join(host.folder(node), name) for name in ("node.log", "data"))
+    read: int | None = None  # bytes of the log
+    before: dict[str, list[int]] | None = None
+    while True:
+        begun = time.monotonic()
+        with suppress(WorldError):  # its host is gone, which is news from elsewhere
+            if awaited.has(LOGS):
+                read, more = await host.call(host_files.grown, log, read)
+                awaited.log(node, more)
+            if awaited.has(CREATES, WRITES) and runs():
+                # Inodes and times of real files would differ from one simulated run to the next.
+                now = await host.call(host_files.marks, data, not is_simulated)
+                for path, mark in now.items() if before is not None else ():
+                    if (old := (before or {}).get(path)) != mark:
+                        awaited.file(node, path, is_new=old is None or old[0] != mark[0])
+                before = now
+        took = time.monotonic() - begun
+        await asyncio.sleep(SIMULATED if is_simulated else max(EVERY, took / SHARE))

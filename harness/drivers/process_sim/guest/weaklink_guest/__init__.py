@@ -1,0 +1,56 @@
+"""The simulated machine below a program: its clock, chance, threads, sockets, pipes, processes and
+signals, all of which belong to the world outside (harness/drivers/process_sim). Standard library
+only, for Python 3.9 and newer: it runs in the program's own interpreter.
+
+The order of the imports matters: each module replaces a part of the standard library before the
+next one, or the program, imports that."""
+
+import _socket
+import _thread
+import builtins
+import ctypes  # noqa: F401  newer ones import threading
+import faulthandler
+import functools
+import importlib
+import io
+import os
+import select
+import signal
+import sys
+import time
+import types
+
+_BASIC = ("threading", "queue", "selectors", "socket", "subprocess", "tempfile", "random", "uuid")
+_early = [name for name in _BASIC if name in sys.modules]  # by ctypes, or a .pth file
+
+from weaklink_guest import channel, clock, threads, sockets, files, polling, disks  # noqa: E402, F401, I001
+from weaklink_guest import libc_hooks, processes, semaphores, import_hooks  # noqa: E402, F401
+
+_OURS = {name for name in sys.modules if name.startswith(__name__)}
+
+
+class Builtin(functools.partial):
+    """A function that does not become a method in a class, as those in C do not."""
+
+    def __get__(self, *_):
+        return self
+
+
+faulthandler.register(signal.SIGSYS, sys.__stderr__ or 2, all_threads=False, chain=True)
+for _module in (builtins, io, os, time, select, signal, _socket, _thread):
+    for _name, _value in vars(_module).items():
+        if getattr(_value, "__module__", "") in _OURS and isinstance(_value, types.FunctionType):
+            setattr(_module, _name, Builtin(_value))
+
+for _name in _early:  # they hold what was replaced since
+    importlib.reload(sys.modules[_name])
+
+
+def begin():
+    """Come into the world, and be what it says."""
+    clock.begin(channel.begin())
+    files.begin()
+    threads.begin()
+    disks.begin()
+    libc_hooks.begin()
+    processes.begin()

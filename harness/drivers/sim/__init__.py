@@ -1,0 +1,1 @@
+"""Deterministic simulation of systems that are written as state machines."""

@@ -1,0 +1,1 @@
+"""Fault injection logic that all drivers share: actions, link rules and triggers."""

@@ -1,0 +1,215 @@
+"""Moments: what a fault's `when` can wait for. Pure.
+
+A moment is a text: a role ("leader"), a state that a node begins ("joining"), a change of members
+("member-added"), or a verb and what it is about ("sends install", "creates *.snap"). Drivers look
+only for those that a plan names, and tell the generator by a line of f "state".
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Any
+
+from weaklink.harness.base.errors import nearest, shortened
+from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.state_machine import (
+    Compact,
+    Effect,
+    NodeId,
+    Persist,
+    Send,
+    Snapshot,
+)
+from weaklink.harness.contracts.stdio_node import speaks
+from weaklink.harness.contracts.system import System, types_in
+
+SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"  # a type of message or record
+LOGS, CREATES, WRITES = "logs", "creates", "writes"  # a regular expression, or a glob of files
+OF_CORES, OF_PROGRAMS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
+ADDED, REMOVED = "member-added", "member-removed"
+SNAPSHOT = "Snapshot"  # is persisted by any Snapshot or Compact, whatever its record
+RARE, SELDOM = "rare", (1, 2, 4, 8, 16)  # any type, when it comes for the 1st, 2nd, ... time
+
+# What programs usually log at such moments.
+LOGGED = (
+    r"(?i)snapshot|compact|checkpoint|rewrit|\bsaving\b",
+    r"(?i)\belect|leader|primary|master|promot|failover",
+    r"(?i)\bjoin|member|\b(re)?sync|catch.?up|recover",
+)
+LONGEST = 80  # characters that are kept of a file's name, or of what a pattern matched
+LINE = 1 << 16  # bytes that are kept of a line that does not end, such as a progress bar
+
+
+def moments(options: Mapping[str, Any]) -> list[str]:
+    """The moments of a fault's option `when`. Raises ValueError.
+
+    >>> moments({"when": ["leader", {"sends": "Install"}, {"creates": "*.snap"}]})
+    ['leader', 'sends install', 'creates *.snap']
+    """
+    given = options.get("when", [])
+    if "when" in options and not given:
+        raise ValueError("when: no moment is named")
+    return [_moment(one) for one in (given if isinstance(given, list | tuple) else [given])]
+
+
+def _moment(given: Any) -> str:
+    if isinstance(given, str):
+        verb = verb_of(given)
+        return _moment({verb: given.removeprefix(f"{verb} ")}) if verb else given
+    if not isinstance(given, Mapping) or len(given) != 1:
+        what = "a role such as leader, a pair such as {sends: Install}, or a list of these"
+        raise ValueError(f"when: expected {what}, got {given!r}")
+    ((verb, what),) = given.items()
+    if verb not in (verbs := (*OF_CORES, *OF_PROGRAMS)):
+        raise ValueError(f"when: unknown word {verb!r}: {nearest(str(verb), verbs)}")
+    if not isinstance(what, str) or not what:
+        raise ValueError(f"when: {verb}: expected one name or pattern, got {what!r}")
+    if verb == LOGS:
+        try:
+            re.compile(what)
+        except (re.error, OverflowError, RecursionError) as error:
+            raise ValueError(f"when: logs: {what!r} is no regular expression: {error}") from None
+    if verb in (CREATES, WRITES) and what.startswith(("/", "{data}", "./", "../")):
+        raise ValueError(f"when: {verb}: give the path from the data folder on, got {what!r}")
+    return f"{verb} {what.lower() if verb in OF_CORES else what}"
+
+
+def verb_of(moment: str) -> str:
+    """The verb that a moment begins with; "" for a role, a state or a change of members."""
+    verb, _, what = moment.partition(" ")
+    return verb if what and verb in (*OF_CORES, *OF_PROGRAMS) else ""
+
+
+def why_never(moment: str, system: System) -> str:
+    """Why this moment cannot come in this system; "" where it can."""
+    verb, has_cores = verb_of(moment), _has_cores(system)
+    names = _names(system) if has_cores else {}
+    if not verb:
+        words = {*system.roles, *getattr(system, "states", ()), *((ADDED, REMOVED) * has_cores)}
+        if moment in words:
+            return ""
+        hint = nearest(moment, words) if words else "try {logs: PATTERN} or {creates: FILE}"
+        for verb, known in names.items():
+            if moment.lower() in map(str.lower, known):
+                hint = f"did you mean {{{verb}: {moment}}}?"
+                break
+        return f"no node of {system.name!r} ever says {moment!r}: {hint}"
+    able = (SENDS, RECEIVES, *OF_PROGRAMS) if speaks(system) else (*names,) or OF_PROGRAMS
+    if verb not in able:
+        return f"`{verb}` cannot be seen in {system.name!r}: use {nearest('', able)}"
+    what = moment.removeprefix(f"{verb} ")
+    if has_cores and what not in (RARE, *map(str.lower, names[verb])):
+        return f"no node of {system.name!r} ever {moment}: {nearest(what.title(), names[verb])}"
+    return ""
+
+
+def moments_of(built: System) -> list[Any]:
+    """The values for `when` that are worth drawing for this system. Some come several times, so
+    that a few roles are drawn as often as many types of messages."""
+    kinds: list[Sequence[Any]] = [sorted(_changing(built)), sorted(getattr(built, "states", ()))]
+    if _has_cores(built):
+        names = _names(built)
+        if "add-node" in built.supports:
+            kinds[0] = [*kinds[0], ADDED, REMOVED]
+        kinds.append([{verb: name} for verb in (SENDS, RECEIVES) for name in names[verb]])
+        kinds.append([{PERSISTS: name} for name in names[PERSISTS]])
+        kinds += [rare_moments(built), [{RECEIVES: RARE}]]
+    else:
+        kinds += [[{CREATES: "*"}, {WRITES: "*"}], [{LOGS: pattern} for pattern in LOGGED]]
+    most = max(map(len, kinds))
+    return [one for kind in kinds if kind for one in [*kind] * round(most / len(kind))]
+
+
+def rare_moments(built: System) -> list[Any]:
+    """The values for `when` that stand for whatever the nodes of this system seldom do."""
+    names = _names(built) if _has_cores(built) else {}
+    return [{verb: RARE} for verb, types in names.items() if types]
+
+
+def _has_cores(system: System) -> bool:
+    return foreign(system) is None and not speaks(system)
+
+
+def _names(system: System) -> dict[str, list[str]]:
+    """The names of types that each verb of cores takes."""
+    messages, records = (
+        sorted({one.__name__ for one in types_in(union) if hasattr(one, "__name__")})
+        for union in (system.message, system.record)
+    )
+    return {SENDS: messages, RECEIVES: messages, PERSISTS: records and [*records, SNAPSHOT]}
+
+
+def _changing(built: System) -> set[str]:
+    """The roles that nodes may come to have. The only node of a service always has the same."""
+    database, services = foreign(built), getattr(built, "services", {})
+    if database is None or not services:
+        return {*built.roles}
+    several = [nodes[0] for nodes in services.values() if len(nodes) > 1]
+    return {role for node in several for role in database.part(node).roles}
+
+
+class Awaited:
+    """The moments that a run's faults wait for, for whoever watches nodes. Each one that comes goes
+    to `tell`: the node, the moment, and what happened in words ("creates 7.snap")."""
+
+    def __init__(self, awaited: Iterable[str], tell: Callable[[NodeId, str, str], object]) -> None:
+        self._moments, self._tell = dict.fromkeys(awaited), tell
+        self._times = Counter[tuple[str, str]]()  # of each type, where a fault waits for rare ones
+        self._heard: dict[NodeId, str] = {}  # the type of the last message that each node received
+        self._unfinished: dict[NodeId, bytes] = {}  # the last line of each log
+
+    def has(self, *verbs: str) -> bool:
+        """Whether a fault waits for a moment with one of these verbs."""
+        return any(verb_of(moment) in verbs for moment in self._moments)
+
+    def member(self, node: NodeId, change: str) -> None:
+        """A node was ADDED to the members, or REMOVED."""
+        if change in self._moments:
+            self._tell(node, change, f"is {change.removeprefix('member-')} as a member")
+
+    def named(self, node: NodeId, verb: str, name: str) -> None:
+        """A node SENDS, RECEIVES or PERSISTS something of the type with this name. A record is
+        rare also where it seldom follows the last message: a snapshot from another node, say."""
+        if verb == RECEIVES:
+            self._heard[node] = name
+        if (moment := f"{verb} {name.lower()}") in self._moments:
+            self._tell(node, moment, f"{verb} {name}")
+        if (rare := f"{verb} {RARE}") in self._moments:
+            kind = moment, self._heard.get(node, "") if verb == PERSISTS else ""
+            self._times[kind] += 1
+            if self._times[kind] in SELDOM:
+                self._tell(node, rare, f"{verb} {name}")
+
+    def effect(self, node: NodeId, effect: Effect) -> None:
+        """A node carries out an effect."""
+        if isinstance(effect, Send):
+            self.named(node, SENDS, type(effect.message).__name__)
+        elif isinstance(effect, Persist | Snapshot | Compact):
+            self.named(node, PERSISTS, type(effect.record).__name__)
+            if not isinstance(effect, Persist):
+                self.named(node, PERSISTS, SNAPSHOT)
+
+    def file(self, node: NodeId, path: str, *, is_new: bool) -> None:
+        """A file has changed, at this path from the node's data folder. One that `is_new` was
+        created or renamed into place. A glob fits the whole path, or the file's name."""
+        for moment, verb, glob in self._with((CREATES, WRITES) if is_new else (WRITES,)):
+            if fnmatchcase(path, glob) or fnmatchcase(path.rpartition("/")[2], glob):
+                self._tell(node, moment, f"{verb} {shortened(path, LONGEST)}")
+
+    def log(self, node: NodeId, more: bytes) -> None:
+        """A node's log has grown by these bytes. Only whole lines count."""
+        *lines, rest = (self._unfinished.get(node, b"") + more).split(b"\n")
+        self._unfinished[node] = rest[:LINE]
+        for moment, _, pattern in self._with((LOGS,)):
+            found = (re.search(pattern, line.decode(errors="replace")) for line in lines)
+            if match := next(filter(None, found), None):
+                self._tell(node, moment, f"logs {shortened(match[0], LONGEST)!r}")
+
+    def _with(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
+        for moment in self._moments:
+            verb, _, what = moment.partition(" ")
+            if verb in verbs and what:
+                yield moment, verb, what

@@ -1,0 +1,1 @@
+"""Operations and histories: the data that a run records and that checkers read."""

@@ -1,0 +1,1 @@
+"""HTML pages for runs, anomalies and the results directory."""

@@ -1,0 +1,1 @@
+"""Build, validate and run one test plan."""

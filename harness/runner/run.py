@@ -1,0 +1,468 @@
+"""One run: build the test, drive it, keep the history, judge it, draw it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from datetime import datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.state_coverage import situations
+from weaklink.harness.base import hash_seed
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, worst_within
+from weaklink.harness.contracts.checker import (
+    INVALID,
+    UNKNOWN,
+    VALID,
+    Alarm,
+    Checker,
+    Online,
+    Result,
+)
+from weaklink.harness.contracts.driver import Ending, Status
+from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.formats import etcd
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
+from weaklink.harness.mutation.client import Lie
+from weaklink.harness.plan.redaction import Secrets
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unread
+from weaklink.harness.runner import build
+from weaklink.harness.runner.health_check import DeadEnd
+from weaklink.harness.runner.log_monitor import Listener, logged
+from weaklink.harness.runner.validation import says_what_it_holds
+from weaklink.harness.store.causal_trace import FILE as TRAIL
+from weaklink.harness.store.run_directory import (
+    HISTORY,
+    RunFolder,
+    open_run,
+    remove,
+    save_early,
+    write_json,
+)
+from weaklink.harness.store.run_result import (
+    OF_THE_END,
+    Judged,
+    RunResult,
+    decisive,
+    each_once,
+    headline,
+    judge,
+    wrongs,
+)
+
+LATE = ("failures", "wrong")  # what is kept of simulated runs is known when they are over
+
+OnStatus = Callable[[Status, Sequence[Op]], None]
+
+
+class Recorder:
+    """Where the interpreter's ops go, without `secrets`: into memory, into the run's folder if
+    there is one, and to who judges them while the run goes on."""
+
+    def __init__(self, folder: RunFolder | None, online: Online | None, secrets: Secrets) -> None:
+        self.ops: list[Op] = []
+        self._hide = secrets.hidden_op if secrets else None
+        self._write = folder.record if folder else None
+        self._judge = online.feed if online else None
+
+    def __call__(self, op: Op) -> None:
+        if self._hide:
+            op = self._hide(op)
+        self.ops.append(op)
+        if self._write:
+            self._write(op)
+        if self._judge:
+            self._judge(op)
+
+
+class _Ran(Struct, frozen=True):
+    """A test that was driven to its end. `alarm` is what stopped it early, if anything did."""
+
+    plan: Plan
+    test: build.Test
+    history: History
+    ending: Ending
+    alarm: Alarm | None
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the run went on to its planned end."""
+        return not (self.alarm or self.ending.violation or self.ending.hindered)
+
+    @property
+    def is_without_dumps(self) -> bool:
+        """Whether all cores were asked what they hold, and none said it."""
+        has_some = self.ending.dumps or self.ending.unhealthy or foreign(self.test.setup.system)
+        return self.is_whole and not has_some
+
+
+def run_plan(
+    plan: Plan,
+    *,
+    results: Path | None,
+    started: datetime,
+    keep: str = "all",
+    on_status: OnStatus | None = None,
+    known: Collection[str] = (),
+    command: str = "",
+    on_folder: Callable[[Path], None] = lambda folder: None,
+    on_checked: Callable[[History, Mapping[str, Result]], None] = lambda history, results: None,
+    lie: Lie | None = None,
+) -> RunResult:
+    """Run a plan once and judge it. `on_status` is called now and then with all ops so far,
+    `on_folder` once the run has a folder, `on_checked` with its history and all that checkers said.
+
+    `keep` says which runs get a folder in `results`; with `results=None` none does.
+        "all"       every run is kept and drawn
+        "history"   every run is kept; one that comes out as expected is not drawn
+        "failures"  a run that comes out as expected is not kept
+        "wrong"     nor is one whose verdict is unknown
+        "nothing"   no run is kept, though processes have a folder while they run
+    Failures that are `known` by their names are not drawn, nor kept where the seed gives them
+    again. A `lie` is told to the plan's clients, and to nobody who judges. Raises WorldError where
+    the cluster cannot be started, and KeyboardInterrupt after what was recorded is saved.
+    """
+    begun = time.monotonic()
+    test = build.test(plan, lie)
+    folder = None
+    if results and (keep not in LATE or test.has_processes):
+        folder = open_run(results, plan, started, command)
+        on_folder(folder.path)
+
+    ran = _record(plan, test, folder, on_status)
+    checked = _check(ran)
+    on_checked(ran.history, checked)
+    outcome = _outcome(ran, checked, started, command, begun)
+
+    is_known = outcome.failure in known
+    if results and not folder and outcome.exit not in passing(keep) and not is_known:
+        try:
+            folder = _keep_late(results, plan, started, command, ran.history)
+            on_folder(folder.path)
+        except (UserError, OSError) as error:  # what is known is told all the same
+            outcome = _noted(outcome, f"nothing of this run could be kept: {error}")
+    if folder is None:
+        return outcome
+    is_dull = outcome.exit in passing(keep) or (is_known and plan.driver == "sim")
+    if keep == "nothing" or (keep in LATE and is_dull):
+        remove(folder)
+        return outcome
+
+    outcome = replace(outcome, folder=folder.path)
+    if keep == "all" or (outcome.exit != EXIT_OK and not is_known):
+        save_early(folder.path, outcome)  # drawing takes long, and may be stopped
+        traced = _keep_trail(folder.path, ran, lie, checked, outcome)
+        outcome = _noted(outcome, *traced, *_draw(folder.path, ran, checked, outcome))
+    return _saved(folder, outcome)
+
+
+def _record(
+    plan: Plan, test: build.Test, folder: RunFolder | None, on_status: OnStatus | None
+) -> _Ran:
+    """Drive the test and save its history, without secrets; also where the run breaks off."""
+    secrets = Secrets(plan)
+    recorder = Recorder(folder, test.online, secrets)
+    tell = folder.log if folder else None
+    steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
+    try:
+        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
+    except BaseException:
+        if folder:
+            folder.save_history(History(recorder.ops), {})
+        raise
+    finally:
+        if test.online:
+            test.online.close()
+        if folder:
+            secrets.hide_in(folder.written_by_others())
+    history = History(recorder.ops, dumps=ending.dumps)
+    if folder:
+        folder.save_history(history, ending.dumps)
+        if plan.workload.name == etcd.WORKLOAD:
+            folder.save_etcd_report(history)
+        if test.has_processes and (why := was_full(folder, ending)):
+            ending = replace(ending, unhealthy=(), hindered=(why, *ending.unhealthy))
+    return _Ran(plan, test, history, ending, test.online.alarm if test.online else None)
+
+
+def _drive(
+    test: build.Test,
+    steps: Interpreter,
+    folder: RunFolder | None,
+    ops: Sequence[Op],
+    on_status: OnStatus | None,
+) -> Ending:
+    """Run the test, and end its history with what nodes wrote to their files. These need a folder,
+    also where the run keeps none."""
+    dead_end = DeadEnd() if foreign(test.setup.system) else None
+    path = folder.path if folder else None
+    with ExitStack() as stack:
+        if path is None and (test.has_processes or _forbids_lines(test)):
+            path = Path(stack.enter_context(TemporaryDirectory(prefix="weaklink-")))
+        listener = Listener(steps, path, test.logs) if path and test.has_processes else None
+
+        def status(now: Status) -> None:
+            if listener:
+                listener.look(now.now)
+            if dead_end:
+                dead_end.look(ops, now.now)
+            if on_status:
+                on_status(now, ops)
+
+        try:
+            return test.driver.drive(replace(test.setup, folder=path), listener or steps, status)
+        finally:
+            lines = listener.close() if listener else []
+            if path and not listener:  # simulated cores, whose logs are written at the end
+                lines = [op for node, rule in test.logs.items() for op in logged(path, node, rule)]
+            for op in lines:
+                steps.observed(op, 0)
+
+
+def _forbids_lines(test: build.Test) -> bool:
+    return any(rule.never for rule in test.logs.values())
+
+
+def was_full(folder: RunFolder, ending: Ending) -> str:
+    """That a live run had no room for what it wrote, and so perhaps its nodes had none; "" where it
+    had, or only what comes after it had none."""
+    if HISTORY not in folder.unkept and not (folder.unkept and ending.unhealthy):
+        return ""
+    return f"nothing could be written while the run went on: {next(iter(folder.unkept.values()))}"
+
+
+def _check(ran: _Ran) -> dict[str, Result]:
+    """The result of every check that fits the run. One that the plan expects to fail, and that was
+    not made, is unknown."""
+    from weaklink.checker.run import node_reports
+    from weaklink.checker.run.convergence import Convergence
+
+    checkers = ran.test.checkers if ran.is_whole else of_a_part(ran.test.checkers)
+    if ran.is_without_dumps:
+        checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
+    checkers = node_reports.beside(checkers, ran.history, has_patterns=_forbids_lines(ran.test))
+    checked = check_all(checkers, ran.history) | _seen_by_driver(ran.ending, ran.test.has_processes)
+    for name, verdict in ran.plan.expect.items():
+        if name not in checked and verdict != VALID and ran.is_whole:
+            why = node_reports.NOTHING.get(
+                name, f"no such check is made by the {ran.plan.driver} driver"
+            )
+            checked[name] = Result(UNKNOWN, why)
+    return checked
+
+
+def of_a_part(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
+    """The checkers of a run that was ended before its time, or in which others kept a node from
+    starting again: no fault had to happen, nodes could not agree, nor clients be served again."""
+    from weaklink.checker.run.faults import Faults
+
+    fitting = {name: checker for name, checker in checkers.items() if name not in OF_THE_END}
+    return fitting | {"faults": Faults()}
+
+
+def check_all(
+    checkers: Mapping[str, Checker], history: History, limit: Nanos | None = None
+) -> dict[str, Result]:
+    """Every checker's result, each within its own time limit; a checker that crashes is unknown,
+    with the crash as its cause."""
+    from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT, advised, default_budget
+
+    results: dict[str, Result] = {}
+    for name, checker in checkers.items():
+        try:
+            result = checker.check(history, default_budget(limit or DEFAULT_TIME_LIMIT))
+            if result.verdict not in (VALID, INVALID, UNKNOWN):
+                what = f"its verdict is {result.verdict!r}, not valid, invalid or unknown"
+                raise ValueError(what)
+            results[name] = advised(
+                result,
+                "use `weaklink check RUN` with a longer --time-limit",
+                "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
+            )
+        except Exception as error:  # a broken checker must not hide the run
+            results[name] = Result(UNKNOWN, f"the checker broke: {type(error).__name__}: {error}")
+    return results
+
+
+def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
+    """What only the driver can judge: the invariants of simulated cores; of processes, whether
+    each ran until it was stopped."""
+    if ending.violation is not None:
+        return {"invariants": Result(INVALID, ending.violation)}
+    if not has_processes:
+        checked = {"checked": ending.figures.get("invariants_checked", 0)}
+        return {"invariants": Result(VALID, data=checked)}
+    if ending.unhealthy:
+        return {"nodes": Result(INVALID, each_once(ending.unhealthy))}
+    if ending.hindered:
+        return {"nodes": Result(UNKNOWN, each_once(ending.hindered))}
+    return {"nodes": Result(VALID)}
+
+
+def _outcome(
+    ran: _Ran, checked: Mapping[str, Result], started: datetime, command: str, begun: float
+) -> RunResult:
+    """What came of a run, as yet without a folder. It has lasted since `begun` (s, monotonic)."""
+    from weaklink.checker.run import node_reports
+
+    plan, history = ran.plan, ran.history
+    judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
+    return RunResult(
+        plan=plan.name,
+        title=plan.title,
+        seed=plan.seed,
+        driver=plan.driver,
+        started=started.isoformat(),
+        folder=None,
+        results=judged,
+        exit=worst_within([one.exit for one in judged.values()]),
+        duration_s=round(time.monotonic() - begun, 3),
+        ops=len(history.calls),
+        command=command,
+        failure=_failure_of(plan, judged),
+        headline=headline(judged),
+        figures=ran.ending.figures,
+        notes=tuple(_notes(ran, checked)),
+        stopped=ran.alarm.sentence if ran.alarm else None,
+        situations=situations(history),
+        reached=node_reports.reached(history),
+    )
+
+
+def _failure_of(plan: Plan, results: Mapping[str, Judged]) -> str:
+    """What a run's failure is called: its system, what is planted in it, and what went wrong; empty
+    where nothing did."""
+    if not (wrong := wrongs(results)):
+        return ""
+    name, bugs = build.system_name(plan), ", ".join(build.planted_in(plan))
+    return f"{name} with {bugs}: {wrong[0]}" if bugs else f"{name}: {wrong[0]}"
+
+
+def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[str]:
+    """What a reader of the run should know beside its verdicts."""
+    plan, history, figures = ran.plan, ran.history, ran.ending.figures
+    system = ran.test.setup.system
+    if ran.alarm:
+        yield _why_stopped(ran.alarm, checked)
+    yield from (*ran.ending.notes, *one_sided(history), *unread(history))
+    if plan.system.name != SERVICES:  # of which each may serve without a majority
+        yield from unable(history, system.nodes)
+    yield from taken_twice(checked)
+    if not hash_seed.is_fixed() and build.simulates_own_code(plan, system):
+        yield hash_seed.UNFIXED
+    if (ran.is_without_dumps or not says_what_it_holds(system)) and not plan.promises:
+        how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
+        yield f"convergence is not judged: no node of this system says what it holds{how}"
+    if sent := figures.get("messages_between_nodes"):
+        yield f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation"
+    if refused := figures.get("connections_refused"):
+        were = "connection from others was" if refused == 1 else "connections from others were"
+        yield f"{refused} {were} refused"
+    if missed := figures.get("stood_still_s"):
+        why = "stopped, or the machine asleep or too busy"
+        yield f"this command stood still for {missed} s ({why}): no duration includes that"
+
+
+def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> str:
+    """A note on why a run was stopped; also where its checks do not confirm that it had to be,
+    which is a bug of ours."""
+    note = f"stopped by stop_on: {alarm.sentence}"
+    if any(result.verdict == INVALID for result in results.values()):
+        return note
+    return f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
+
+
+def _noted(outcome: RunResult, *notes: str) -> RunResult:
+    return replace(outcome, notes=(*outcome.notes, *notes))
+
+
+def passing(keep: str) -> tuple[int, ...]:
+    """The exit codes of runs that come out as they may, by what is kept (see run_plan): that nobody
+    knows of a drawn plan is to be expected."""
+    return (EXIT_OK, EXIT_UNKNOWN) if keep == "wrong" else (EXIT_OK,)
+
+
+def _keep_late(
+    results: Path, plan: Plan, started: datetime, command: str, history: History
+) -> RunFolder:
+    """The folder of a campaign's run that failed, written after the event."""
+    folder = open_run(results, plan, started, command)
+    for op in history.ops:
+        folder.record(op)
+    folder.save_history(history, history.dumps)
+    return folder
+
+
+def _keep_trail(
+    folder: Path, ran: _Ran, lie: Lie | None, results: Mapping[str, Result], outcome: RunResult
+) -> list[str]:
+    """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
+    a note, never a verdict."""
+    from weaklink.harness.drivers.sim.tracer import retrace
+    from weaklink.harness.report.plots.swimlanes import index_calls, seen_in
+
+    plan, history, ending = ran.plan, ran.history, ran.ending
+    if ran.test.has_processes or Secrets(plan):  # messages may hold secrets
+        return []
+    anomalies = next((results[name].anomalies for name in decisive(outcome.results)), ())
+    order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
+    calls = index_calls(history, set(order))
+    if not (calls or ending.violation):
+        return []
+    try:
+        test = build.test(plan, lie)
+        again = Recorder(None, test.online, Secrets(plan))
+        steps = Interpreter(test.generator, plan.concurrency, again)
+        wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
+        seen = seen_in(anomalies[0], history) if anomalies else []
+        try:
+            trail = retrace(test.setup, steps, ending, wrong, seen[-2:])
+        finally:
+            if test.online:
+                test.online.close()
+        if trail is None or again.ops != history.ops[: len(again.ops)]:
+            return ["a second run with the same seed differed: something does not follow the seed"]
+        write_json(folder / TRAIL, trail)
+    except Exception as error:
+        return [f"the steps that led there could not be traced: {type(error).__name__}: {error}"]
+    return []
+
+
+def _draw(folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult) -> list[str]:
+    """Pictures and report; a failure to draw is a note, never a verdict."""
+    try:
+        from weaklink.harness import report
+
+        return report.draw(
+            folder,
+            ran.plan,
+            ran.history,
+            results,
+            judged=outcome.results,
+            duration=outcome.duration_s,
+            command=outcome.command,
+            told=outcome.notes,
+        )
+    except Exception as error:
+        return [f"the report could not be drawn: {type(error).__name__}: {error}"]
+
+
+def _saved(folder: RunFolder, outcome: RunResult) -> RunResult:
+    """Write the run's results; the outcome, with a note where its folder is not whole."""
+    if outcome.exit == EXIT_OK:
+        folder.drop_data()
+    folder.save_results(outcome)
+    if not folder.unkept:
+        return outcome
+    why, names = next(iter(folder.unkept.values())), ", ".join(folder.unkept)
+    return _noted(outcome, f"{why}: the run's folder lacks all or part of {names}")

@@ -1,0 +1,351 @@
+"""Whether the parts of a plan go together: what the workload, the faults and the driver ask of a
+system, against what it is able to do.
+
+harness.runner.build makes the parts. Each function here yields what is wrong as (field, what),
+fields dotted as in the plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from difflib import get_close_matches
+
+from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.contracts import service_time
+from weaklink.harness.contracts.checker import VALID
+from weaklink.harness.contracts.external_system import Database, foreign
+from weaklink.harness.contracts.nemesis import (
+    EXPENDABLE,
+    OF_PROGRAMS,
+    OWN_FAULT,
+    ROLES,
+    Nemesis,
+    Save,
+    kind_of,
+)
+from weaklink.harness.contracts.properties import PYTHON, Promise
+from weaklink.harness.contracts.stdio_node import speaks
+from weaklink.harness.contracts.system import System, everyone, is_own, short_name
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.faults.triggers import moments, why_never
+from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan, exact
+
+Mistakes = Iterator[tuple[str, str]]
+
+
+def fault_kind(fault: str) -> str:
+    """The kind of a fault by its name in a plan.
+
+    >>> fault_kind("torn-write"), fault_kind("slow"), fault_kind("kill"), fault_kind("mine:Flood")
+    ('disk', 'packet', 'kill', 'fault')
+    """
+    if is_own(fault):
+        return OWN_FAULT
+    kind = kind_of(fault)
+    return "packet" if fault == "slow" else fault if kind is None else kind.name
+
+
+def has_relays(system: System) -> bool:
+    """Whether something of the harness can lie between the nodes of this system, so that links are
+    disturbed also where all nodes share a network."""
+    database = foreign(system)
+    return database is None or database.relayed
+
+
+def says_what_it_holds(system: System) -> bool:
+    """Whether nodes can be asked for their state, so that convergence can be judged."""
+    database = foreign(system)
+    return not speaks(system) if database is None else database.dumps
+
+
+def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
+    """Mistakes in what the workload asks of the system, the clients and `stop_on`."""
+    if system and (strangers := load.roles - system.roles):
+        hint = nearest(min(strangers), {*system.nodes, *system.roles})
+        what = f"{plan.system.name!r} has no node nor role {min(strangers)!r}: {hint}"
+        yield "workload.readers", what
+    if system and (missing := load.for_system(system.supports).needs - system.supports):
+        if load.own and foreign(system):  # which has a name for each of them, rather than txn
+            missing = load.own - system.supports
+        can, lacks = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
+        what = f"{plan.system.name!r} cannot do {lacks}: it supports {can}"
+        for f in sorted(missing):
+            if near := get_close_matches(f, sorted(system.supports), n=1):
+                what += f" (is {near[0]!r} meant to be {f!r}?)"
+        yield "workload", what
+    database = foreign(system) if system else None
+    if database and load.keys > 1:
+        # Whoever has a lock's token need not say which lock it is.
+        if unsaid := sorted((load.asks or load.needs) & database.keyless - {"release"}):
+            what = f"it has {load.keys} keys, and {{key}} is missing in {', '.join(unsaid)}"
+            yield "workload", f"{what}: write it there, or `keys: 1` here"
+    given, handed = plan.system.options, load.system_options  # it judges by what it hands on
+    for name in plan.workload.options:
+        if name in handed and name in given and handed[name] != given[name]:
+            what = f"{handed[name]!r}, but system.{name} is {given[name]!r}: give it once"
+            yield f"workload.{name}", what
+    if plan.burst and not (plan.rate or load.rate):
+        yield "burst", "it takes a `rate`: without one, clients are always as fast as they can be"
+    if plan.concurrency < load.fewest_clients:
+        what = f"with these options, the workload needs {load.fewest_clients} clients or more"
+        yield "concurrency", what
+    if plan.concurrency % load.pipeline:
+        what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
+        yield "concurrency", what
+    if plan.witnesses and any(op.f for op in plan.ops or ()):
+        yield "witnesses", "`ops` already says who asks what, and where"
+    elif plan.witnesses and not load.movable:
+        what = "'s clients cannot be moved: each has steps of its own"
+        yield "witnesses", f"the workload {plan.workload.name}{what}"
+    elif len(plan.witnesses) >= plan.concurrency:
+        what = f"they are {len(plan.witnesses)} of the {plan.concurrency} clients in `concurrency`"
+        yield "witnesses", f"{what}: no ordinary client is left"
+    if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
+        yield "stop_on", "what a restored backup has undone is known only when the run is over"
+    if plan.stop_on and not any(hasattr(judge, "online") for judge in load.checkers.values()):
+        what = f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
+        yield "stop_on", what
+    yield from _of_ops(plan, load, system)
+
+
+def _of_ops(plan: Plan, load: Workload, system: System | None) -> Mistakes:
+    """Mistakes in the operations that a plan spells out."""
+    ops, fs = [op for op in plan.ops or () if op.f], load.asks or load.needs
+    if ops and not load.listable:
+        what = f"the workload {plan.workload.name!r} makes its operations itself"
+        yield "ops", f"{what}: give only their times, such as {{at: 1s}}"
+        return
+    if ops and len(ops) < len(plan.ops or ()):
+        yield "ops", "some entries have an `f`, and some have none"
+    for f in sorted({op.f for op in ops} - fs):
+        yield "ops", f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
+    is_ours = not is_own(plan.workload.name) and plan.workload.name != OPERATIONS
+    for op in ops if is_ours else ():
+        if what := _misshapen(op):
+            yield "ops", f"the {op.f} at {exact(op.at)}: {what}"
+    if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
+        yield "ops", f"client {last} takes a concurrency of {last + 1}: they count from 0"
+    known = everyone(system) if system else ()
+    for node in sorted({op.node for op in ops} - {"", *known}) if known else ():
+        yield "ops", f"there is no node {node!r}: {nearest(node, known)}"
+
+
+def _misshapen(op: Listed) -> str:
+    """Why no client could ask this. A node that breaks on it would get the blame."""
+
+    def is_list(value: object, length: int) -> bool:
+        return isinstance(value, list | tuple) and len(value) == length
+
+    if isinstance(op.key, list | dict):
+        return f"key: expected a number or a text, got {op.key!r}"
+    if op.f == "cas" and not is_list(op.value, 2):
+        return f"value: expected [old, new], got {op.value!r}"
+    steps = op.value if isinstance(op.value, list | tuple) else [None]
+    if op.f == "txn" and not all(is_list(step, 3) for step in steps):
+        return f"value: expected steps such as [[r, 1, null]], got {op.value!r}"
+    return ""
+
+
+def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:
+    """Mistakes in `tune`: names that are none of the system's `settings`, times for numbers."""
+    for name, value in plan.tune.items():
+        if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
+            yield f"tune.{name}", f"expected a number such as {settings[name]}, got {value!r}"
+        if name not in settings:
+            hint = nearest(name, set(settings)) if settings else "it has none"
+            yield f"tune.{name}", f"the system has no setting {name!r}: {hint}"
+
+
+def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
+    """Mistakes in a fault that the system cannot do, or whose targets it does not have."""
+    from weaklink.nemesis.target import nodes_named
+
+    missing = sorted(nemesis.asks - system.supports)
+    shards, there = fault.options.get("shards", 0), getattr(system, "shards", None)
+    if missing and not (fault.name == "corrupt" and isinstance(system, Database)):  # see below
+        unlocks = getattr(system, "unlocks", {})
+        options = ", ".join(sorted({unlocks[f] for f in missing if f in unlocks}))
+        hint = f": that takes {options}" if options else ""
+        what = f"{system.name!r} cannot do {', '.join(missing)}, which {fault.name} needs{hint}"
+        yield field, what
+    elif there is not None and shards > there:
+        yield f"{field}.shards", f"{shards} are asked for, but {system.name!r} has {there} here"
+    if foreign(system) is None and not nemesis.needs.isdisjoint(OF_PROGRAMS):
+        yield field, f"{fault.name} is for programs and databases, and {system.name!r} is neither"
+    known = everyone(system)
+    for option in ("targets", "links"):
+        for name in nodes_named(fault.options.get(option)):
+            if name not in known:
+                yield f"{field}.{option}", f"there is no node {name!r}: {nearest(name, known)}"
+    for moment in moments(fault.options):
+        if why := why_never(moment, system):
+            yield f"{field}.when", why
+    yield from _of_targets(field, fault, nemesis, system)
+
+
+def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
+    """Roles, counts and services that the system does not have, or has too few of."""
+    from weaklink.nemesis import target
+    from weaklink.nemesis.network import is_cut
+
+    known, services, database = everyone(system), getattr(system, "services", {}), foreign(system)
+    drawn, there = target.alternatives(target.of(fault.options)), f"{field}.targets"
+    groups = [*filter(target.has_words, drawn)]
+    for group in groups:
+        for whole in dict.fromkeys(group):
+            service, word = target.in_service(whole)
+            most = len(services.get(service, known) if service else system.nodes)
+            most = len(known) if word == "manager" else most - (word == "follower")
+            if (count := group.count(whole)) > max(1, most):
+                yield there, f"{whole} is named {count} times, for {most} such nodes"
+    words = dict.fromkeys(word for group in groups for word in group if not target.is_node(word))
+    cuts = fault.name == "partition" and "links" not in fault.options
+    for place, whole in enumerate((*drawn, *words)):
+        service, word = target.in_service(whole)
+        if service and service not in services:
+            yield there, f"there is no service {service!r}: {nearest(service, [*services])}"
+            continue
+        nodes, name = services[service] if service else system.nodes, repr(service or system.name)
+        if database and Save in nemesis.needs and not database.part(nodes[0]).backs_up:
+            what = f"nobody says how to take a backup of {name}"
+            yield field, f"{what}: a program's `backup` and `restore` do"
+        roles = database.part(nodes[0]).roles if database and service else system.roles
+        if word in ROLES and word not in roles:
+            yield there, f"{name} has no {word}; its roles: {', '.join(sorted(roles)) or 'none'}"
+        others = [node for node in known if node not in nodes]
+        if word == EXPENDABLE and len(nodes) < 3:
+            yield there, "no node is expendable: that takes 3 nodes or more"
+        elif cuts and place < len(drawn) and not is_cut(word, nodes, others):
+            yield there, f"{word!r} cuts nothing: there is nobody on the other side"
+
+
+def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
+    """Questions of promises that nobody can answer."""
+    database = foreign(system) if system else None
+    for place, promise in enumerate(promises):
+        if promise.when == PYTHON:
+            continue
+        if database:
+            field = f"promises.{place}.{promise.sentence}.{promise.when}"
+            yield from ((field, what) for what in database.unable(promise))
+        elif system:
+            yield f"promises.{place}", f"{system.name!r} cannot be asked: that takes programs"
+
+
+def of_driver(plan: Plan, system: System | None) -> Mistakes:
+    """Mistakes in the driver, its hosts, costs and options."""
+    if plan.hosts != "local" and plan.driver == "sim":
+        yield "hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)"
+    is_ours = system is not None and foreign(system) is None
+    if plan.options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
+        what = "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`"
+        yield "options.fabric", what
+    for name in ("depth", "choices"):
+        if name in plan.options and is_ours:
+            yield f"options.{name}", "only simulated programs have such a schedule"
+    if plan.costs and plan.driver == "live":
+        yield "costs", "only the simulator knows costs: a live run takes the time that it takes"
+    elif system:
+        yield from service_time.mistakes(plan.costs, system)
+    if isinstance(system, Database):
+        yield from _of_database(plan, system)
+    elif system and plan.driver == "live" and plan.system.name.startswith("__main__:"):
+        what = f"each node imports {short_name(plan.system.name)}: put it into a module of its own"
+        yield "system", what
+    if system and speaks(system):
+        yield from _of_speaking(plan, system)
+    yield from _of_options(plan)
+
+
+def _of_database(plan: Plan, database: Database) -> Mistakes:
+    """What nobody can do with a program of others'."""
+    name, disk = database.name, plan.options.get("disk")
+    if plan.driver == "sim":
+        parts = [database.part(node) for node in everyone(database)]
+        able = [part for part in parts if part.may_be_python or part.stands_beside()]
+        if other := next((part.name for part in parts if part not in able), ""):
+            able_to = "as programs in Python and a single PostgreSQL, Redis or Valkey can"
+            yield "driver", f"{other!r} cannot be simulated, {able_to}: `driver: live`"
+    if plan.options.get("fabric") == "proxy" and not database.relayed:
+        what = f"{name!r} knows nothing of proxies: `fabric: nft`, or leave it out"
+        yield "options.fabric", what
+    for field, fault, kind in _known_faults(plan):
+        if kind == "clock" and database.clockless:
+            yield field, f"the clock of {name!r} cannot be moved: {database.clockless}"
+        if fault.name == "corrupt":
+            what = f"nobody but {name!r} knows its records, and how a node comes back without them"
+            yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
+        if fault.name in ("slow-disk", "fill-disk") and disk in ("lazyfs", "syscalls"):
+            yield field, f"{disk} knows no {fault.name}: `options: {{disk: own}}`, or leave it out"
+
+
+def _of_speaking(plan: Plan, system: System) -> Mistakes:
+    """What nobody can do with programs that speak by lines."""
+    nodes = f"nodes of {system.name!r}"
+    if plan.driver == "sim":
+        yield "driver", f"{nodes} are programs, which cannot be simulated: `driver: live`"
+    if plan.hosts != "local":
+        yield "hosts", f"{nodes} run on this machine, where all links can be cut: `local`"
+    for field, fault, kind in _known_faults(plan):
+        options = fault.options
+        if options.get("duplicate") and options.get("clients", "links" not in options):
+            what = "what a client asks once must not come twice: clients: false"
+            yield f"{field}.duplicate", what
+        if kind in ("clock", "disk"):
+            yield field, f"{fault.name} is not for {system.name!r}: links and processes are"
+
+
+def _known_faults(plan: Plan) -> Iterator[tuple[str, Named, str]]:
+    """The faults of a plan whose names are known, each with its field and its kind."""
+    from weaklink.nemesis import REGISTRY
+
+    for place, fault in enumerate(plan.nemesis):
+        if fault.name in REGISTRY or is_own(fault.name):
+            yield f"nemesis.{place}", fault, fault_kind(fault.name)
+
+
+def _of_options(plan: Plan) -> Mistakes:
+    """Words in `options` that neither driver knows, and values that its own does not take."""
+    from weaklink.harness.drivers.live.options import WORDS, Options as Live
+    from weaklink.harness.drivers.sim.options import Options as Sim
+
+    known = {*WORDS, *Sim.__struct_fields__}
+    for name in plan.options:
+        if name not in known:
+            yield f"options.{name}", f"unknown option {name!r}: {nearest(name, known)}"
+    try:
+        if plan.driver == "sim":
+            Sim.of(plan.options)
+        else:
+            Live.of(plan.options, plan.nodes + 1)  # with a manager, so that every port fits
+    except UserError as error:
+        field, _, what = str(error).partition(": ")
+        yield field, what
+
+
+def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mistakes:
+    """Mistakes in `checkers` and `expect`; what is expected of a checker that does not run would
+    always come out as expected."""
+    from weaklink.checker import REGISTRY
+    from weaklink.checker.run.node_reports import NOTHING
+
+    services = plan.system.options.get("services", ()) if system else plan.logs.services
+    for name in plan.logs.services:
+        if name not in services:
+            yield f"logs.services.{name}", f"there is no service {name!r}"
+    for i, name in enumerate(plan.checkers):
+        if name not in REGISTRY and not is_own(name):
+            yield f"checkers.{i}", f"unknown checker {name!r}: {nearest(name, set(REGISTRY))}"
+    own = load.checkers if load else plan.expect  # of a workload that is wrong nobody knows them
+    running = {"faults", "stats", "availability", "invariants", "nodes", *NOTHING, *own}
+    running |= {short_name(name) for name in plan.checkers}
+    running |= {str(sentence) for promise in plan.promises for sentence in promise}
+    running |= {"convergence"} if system is None or says_what_it_holds(system) else set()
+    for name, verdict in plan.expect.items():
+        field = f"expect.{name}"
+        if name not in running and name in REGISTRY:
+            yield field, f"no such check is made here; `checkers: [{name}]` adds it"
+        elif name not in running:
+            yield field, f"unknown checker {name!r}: {nearest(name, running)}"
+        if name == "faults" and verdict != VALID:
+            yield field, "whether the faults happened cannot be overridden"

@@ -1,0 +1,1 @@
+"""The results directory: saved runs, failure signatures and triage."""

@@ -1,0 +1,47 @@
+"""A node that says what a test wants to hear: fake_node.py ADDRESS NODE DATA MOOD.
+
+Its clients are always served right. It asserts with Antithesis' own SDK.
+"""
+
+import json
+import sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import count
+from pathlib import Path
+
+from antithesis.assertions import always, sometimes
+
+asked = count()
+
+
+def role() -> dict[str, object]:
+    """n1 leads term 1. So does n2 if it is a usurper; and for one answer if it is hasty."""
+    leads = node == "n1" or mood == "usurper" or (mood == "hasty" and next(asked) == 1)
+    return {"role": "leader" if leads else "follower", "term": 1}
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        body = json.dumps(role() if self.path == "/status" else {}).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        """Its log has only what it means to say."""
+
+
+if __name__ == "__main__":
+    address, node, data, mood = sys.argv[1:]
+    host, port = address.split(":")
+    mark = Path(data, "started")
+    is_again = mark.exists()
+    mark.touch()
+    sometimes(False, "pigs fly", {})
+    sometimes(is_again, "a node restarts", {})
+    always(not (is_again and mood == "broken"), "a node starts once", {"node": node})
+    sys.stderr.write("before\n")
+    if is_again and mood == "broken":
+        sys.stderr.write("data inconsistency\nafter\n")
+    ThreadingHTTPServer((host, int(port)), Handler).serve_forever()

@@ -1,0 +1,123 @@
+"""Nodes with networks of their own find one another at 127.0.0.1, as if they shared one."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.testing.scenario import Do, tell
+
+pytestmark = [pytest.mark.live, pytest.mark.needs("networks of programs and databases")]
+
+# Listens at one address, and answers with what others say whom it asks at 127.0.0.1.
+ASKS = """
+import http.server, sys, urllib.request
+
+at, port, others = sys.argv[1:]
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        said = port.encode()
+        if self.path == "/all":
+            urls = ["http://127.0.0.1:%s/" % other for other in (port, *others.split(","))]
+            said = b",".join(urllib.request.urlopen(url).read() for url in urls)
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(said)
+
+http.server.ThreadingHTTPServer((at, int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.mark.parametrize("at", ["127.0.0.1", "0.0.0.0", "{address}"])
+def test_nodes_reach_themselves_and_others_at_localhost_wherever_they_listen(
+    at: str, tmp_path: Path
+) -> None:
+    options = {
+        "files": {"asks.py": ASKS},
+        "command": [sys.executable, "asks.py", at, "{client}", "{peers}"],
+        "member": "{client}",
+        "client": {"http": {"read": {"get": "/all"}}},
+        "timeout": "20s",
+    }
+
+    def story() -> Any:
+        done = yield Do("read", None, "n1")
+        assert done.type == "ok" and len(set(done.value.split(","))) == 3
+
+    tell(LiveDriver(), story, system="program", system_options=options, folder=tmp_path)
+
+
+# Listens at further ports than it is given, as Redis Cluster does, and answers with what others say
+# there, and by UDP at the port that it has; and with the address that it would announce.
+DERIVES = """
+import http.server, json, socket, sys, threading
+
+own, *others = map(int, sys.argv[1].split(","))
+datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+datagrams.bind(("localhost", own))
+more = socket.create_server(("localhost", own + 10000))
+
+def echo():
+    while True:
+        said, sender = datagrams.recvfrom(100)
+        datagrams.sendto(said, sender)
+
+def greet():
+    while True:
+        with more.accept()[0] as other:
+            other.sendall(b"more")
+
+def announced():
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as far:
+        far.connect(("192.0.2.1", 9))
+        return far.getsockname()[0]
+
+def asked(port):
+    said = ""
+    for address in ("localhost", "192.0.2.1"):  # whatever the machine's address was said to be
+        with socket.create_connection((address, port + 10000)) as other:
+            said += other.recv(100).decode()
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
+        other.settimeout(10)
+        other.sendto(b"datagram", ("127.0.0.1", port))
+        return [said, other.recv(100).decode()]
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(" ".join(sum(map(asked, others), [announced()]))).encode())
+
+for serve in (echo, greet):
+    threading.Thread(target=serve, daemon=True).start()
+http.server.ThreadingHTTPServer(("127.0.0.1", own), Handler).serve_forever()
+"""
+
+
+def test_nodes_reach_others_at_ports_and_addresses_that_no_plan_names(tmp_path: Path) -> None:
+    options = {
+        "files": {"derives.py": DERIVES},
+        "command": [sys.executable, "derives.py", "{client},{peers}"],
+        "member": "{client}",
+        "client": {"http": {"read": {"get": "/"}}},
+        "timeout": "20s",
+    }
+
+    def story() -> Any:
+        done = yield Do("read", None, "n1")
+        assert (done.type, done.value) == ("ok", "10.77.0.1 moremore datagram moremore datagram")
+
+    direct = {"fabric": "nft"}
+    tell(
+        LiveDriver(),
+        story,
+        system="program",
+        system_options=options,
+        options=direct,
+        folder=tmp_path,
+    )

@@ -1,0 +1,151 @@
+"""Several services side by side, live: what they are told, what hits them, what they promise."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.live.slow_machine import observed
+from tests.support.paths import ROOT
+from weaklink.harness.history.history import load_jsonl
+from weaklink.harness.runner.build import checkers_again, load_plan
+from weaklink.harness.runner.run import check_all
+
+pytestmark = pytest.mark.live
+
+
+# Keeps in memory what it is told; `api` tells `store`, and forgets every tenth value if it is BAD.
+PROGRAM = """
+import http.server, json, os, sys, urllib.request
+
+kept = []
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def log_message(self, *_): pass
+
+    def say(self, status, what):
+        text = json.dumps(what).encode()
+        self.send_response(status)
+        self.send_header("content-length", str(len(text)))
+        self.end_headers()
+        self.wfile.write(text)
+
+    def do_GET(self):
+        self.say(200, len(kept) if self.path.endswith("?") else kept)
+
+    def do_POST(self):
+        value = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        if "STORE" not in os.environ:
+            kept.append(value["id"])
+        elif not os.environ.get("BAD") or value["id"] % 10:
+            sent = json.dumps(value).encode()
+            urllib.request.urlopen(os.environ["STORE"] + "/", sent, timeout=1).read()
+        self.say(201, value)
+
+    def handle(self):
+        try:
+            super().handle()
+        except OSError:
+            pass
+
+http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+"""
+
+
+def pair(bad: str = "", **more: Any) -> dict[str, Any]:
+    """Two APIs before one store."""
+    program = {
+        "command": [sys.executable, "program.py", "{client}"],
+        "files": {"program.py": PROGRAM},
+        "ready": {"get": "/"},
+    }
+    environment = {"STORE": "{store}", "BAD": bad}
+    return {
+        "title": "pair",
+        "system": {
+            "services": {
+                "store": program,
+                "seed": {"command": ["sh", "-c", "test {store_port} -gt 0"], "once": True},
+                "api": {**program, "environment": environment, "nodes": 2, "depends_on": "store"},
+            },
+            "timeout": "3s",
+        },
+        "workload": {
+            "operations": {"note": {"post": "/", "json": {"id": "{unique}"}, "at": "api"}}
+        },
+        "promises": [
+            {
+                "what was noted is kept": {
+                    "in the end": {"get": "/", "at": "store", "finds": "{note.id}", "within": "3s"}
+                }
+            },
+            {
+                "the store answers": {
+                    "always": {"get": "/?", "at": "store", "finds": {"at least": 0}}
+                }
+            },
+        ],
+        "driver": "live",
+        "time_limit": "3s",
+        "require": {"during_faults": 0, "faults": 0},
+        **more,
+    }
+
+
+def test_broken_promise_is_told_with_the_operations_that_it_is_about(tmp_path: Path) -> None:
+    plan = load_plan(pair(bad="yes"))
+    came = observed(plan, tmp_path)
+    broken = came.results["what was noted is kept"]
+    assert broken.verdict == "invalid"
+    assert "missing: 10, 20" in str(broken.cause)
+    assert came.folder and (came.folder / "anomalies/1.png").exists()
+    again = load_jsonl(came.folder / "history.jsonl")
+    results = check_all(checkers_again(plan, again), again)  # which asks nobody
+    assert results["what was noted is kept"].cause == broken.cause
+
+
+@pytest.mark.needs("networks of programs and databases")
+def test_promises_are_asked_about_where_no_fault_reaches(tmp_path: Path) -> None:
+    cut = {"fault": "partition", "links": [["clients", "store"], ["api", "store"]]}
+    plan = load_plan(pair(nemesis=[{**cut, "at": "0s", "for": "60s"}]))
+    came = observed(plan, tmp_path)
+    asked = came.results["the store answers"]
+    assert asked.verdict == "valid" and asked.data["not answered"] == 0
+
+
+ALL = {
+    "twice": {"no order is charged twice", "nobody is told twice"},
+    "money": {"money neither comes nor goes"},
+    "gap": {"invoice numbers have no gap"},
+    "lost": {"each order that was accepted is charged"},
+    "miscounted": {"the counter of orders is right"},
+    "oversold": {"nothing is sold that is not there"},
+    "lazy": {"no job is left", "each order that was accepted is charged"},
+    "forgetful": {"who has ordered can see the order"},
+    "unbooked": {"the books are in order"},
+}
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    "bugs",
+    [
+        pytest.param([], marks=pytest.mark.ci),
+        ["twice", "money", "gap", "lost", "miscounted"],
+        ["oversold", "lazy", "forgetful", "unbooked"],
+    ],
+    ids=lambda bugs: "-".join(bugs) or "none",
+)
+def test_ten_promises_of_a_shop_are_kept_or_found_broken(
+    bugs: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(ROOT)
+    monkeypatch.setenv("BUG", ",".join(bugs))
+    came = observed(load_plan(ROOT / "docs/examples/shop.yaml"), tmp_path)
+    promises = set().union(*ALL.values())
+    assert len(promises) == 10 and promises <= came.results.keys()
+    wrong = {name for name in promises if came.results[name].verdict == "invalid"}
+    assert wrong == set().union(*(ALL[bug] for bug in bugs))

@@ -1,0 +1,81 @@
+"""Every bundled plan comes out as it says, in the simulator."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from tests.conftest import LATER
+from tests.support.paths import ROOT, bundled_system_plans
+from tests.support.seeds import Seeds
+from weaklink.harness.base.errors import OUTCOMES
+from weaklink.harness.plan.schema import Named
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.store.run_directory import load_run
+
+PLANS = bundled_system_plans()
+FEW = set(  # of each system and each kind of fault; `make real`, CI and the night run all
+    """
+    toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
+    raft-member raft-snapshot zookeeper-moves zookeeper-multi zookeeper-sync-reads clock-raft-lease
+    disk-unsynced
+    """.split()
+)
+LITTLE = "too little observed"
+STARTED = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(p, id=p.stem, marks=[] if p.stem in FEW else LATER) for p in PLANS],
+)
+def test_plan_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
+    for seed in seeds([1]):
+        plan = replace(load_plan(path), seed=seed, driver="sim")
+        outcome = run_plan(plan, results=None, started=STARTED)
+        wrong = {name: j for name, j in outcome.results.items() if j.exit}
+        if seed != 1:  # under some seeds too little happens for any verdict, or nobody can be hit
+            chance = (LITTLE, "never took hold")
+            wrong = {
+                name: judged
+                for name, judged in wrong.items()
+                if not any(words in (judged.cause or "") for words in chance)
+            }
+        assert not wrong
+
+
+@pytest.mark.parametrize("name", ["raft-partition", "zookeeper-kill-all", "craq-packet"])
+def test_every_error_is_in_the_table_and_as_definite_as_it_says(name: str, tmp_path: Path) -> None:
+    plan = load_plan(bundled_plan(name), ["time_limit=10s"])
+    outcome = run_plan(plan, results=tmp_path, started=STARTED, keep="history")
+    assert outcome.folder is not None
+    ends = [c.completion for c in load_run(outcome.folder).history.calls if c.completion]
+    refused = [op for op in ends if op.type in ("fail", "info")]
+    assert refused
+    for op in refused:
+        code = op.error if isinstance(op.error, str) else op.error[0]
+        assert OUTCOMES[code] == (op.type == "fail") or op.f == "read", op
+
+
+def test_refusing_everything_is_too_little_observed_and_never_valid() -> None:
+    plan = load_plan(ROOT / "plans/demo/toy-split-brain.yaml", ["system.bug=refuse-all"])
+    outcome = run_plan(plan, results=None, started=STARTED)
+    assert outcome.results["linearizable"].verdict == "unknown"
+    assert LITTLE in (outcome.results["linearizable"].cause or "")
+    assert outcome.exit == 2
+
+
+@pytest.mark.parametrize("schedule", [{"interval": "60s"}, {"at": "30s", "for": "1s"}])
+def test_fault_that_would_begin_after_the_end_makes_the_run_unknown(
+    schedule: dict[str, str],
+) -> None:
+    plan = load_plan(ROOT / "plans/craq/craq-kill-tail.yaml", ["time_limit=5s"])
+    late = Named("kill", {"targets": "tail", **schedule})
+    outcome = run_plan(replace(plan, nemesis=(late,)), results=None, started=STARTED)
+    assert outcome.results["faults"].cause == "no kill was ever asked for"
+    assert outcome.exit == 2

@@ -1,0 +1,118 @@
+"""Rare bugs of zookeeper and craq are real: a plan aimed at each shows it from outside, and does
+not accuse the correct system."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from weaklink.bugs.hunts import trial_of
+from weaklink.harness.contracts.system import NoInvariants
+from weaklink.harness.runner.build import load_plan
+from weaklink.systems.craq.system import Craq
+from weaklink.systems.zookeeper.system import ZooKeeper
+
+SEEDS = range(1, 9)
+COMMON = {
+    "time_limit": "3s",
+    "recovery": "1s",
+    "concurrency": 6,
+    "rate": 60,
+    "require": {"ok": 0, "during_faults": 0},
+}
+WITNESSES = {
+    "fuzzy-snapshot": """
+        system: {name: zookeeper, snapshot_every: 10, keep_log: true}
+        workload: {name: tree, read_share: 0.1}
+        nemesis: [{fault: kill, targets: follower, at: 650ms, for: 20ms, every: 60ms}]
+        concurrency: 12
+        rate: 500
+        time_limit: 900ms
+    """,
+    "children-survive-snapshot": """
+        system: {name: zookeeper, snapshot_every: 10, keep_log: true}
+        workload: {name: tree, read_share: 0.2}
+        nemesis: [{fault: partition, targets: follower, at: 1500ms, for: 1200ms}]
+    """,
+    "silent-between-terms": """
+        system: {name: zookeeper, session_timeout: 900ms, election_timeout: 100ms, heartbeat: 30ms}
+        workload: {name: tree, closes: 0}
+        nemesis: [{fault: partition, targets: leader, at: 600ms, for: 300ms, every: 1200ms}]
+        time_limit: 5s
+        rate: 40
+    """,
+    "expired-means-failed": """
+        system: {name: zookeeper, session_timeout: 600ms, timeout: 3s}
+        nodes: 5
+        workload: {name: tree, read_share: 0.2}
+        nemesis:
+          - {fault: slow, targets: all, delay: 30ms, at: 800ms, for: 500ms}
+          - {fault: kill, targets: [n1, n2], at: 1200ms, for: 1500ms}
+        concurrency: 30
+        rate: 200
+    """,
+    "read-repeated-after-move": """
+        system: {name: zookeeper, timeout: 2s, session_timeout: 900ms}
+        workload: {name: tree, pipeline: 6, spread: 0, syncs: 0}
+        nemesis:
+          - {fault: slow, targets: all, delay: 30ms, at: 800ms, for: 500ms}
+          - {fault: kill, targets: n1, at: 1200ms, for: 1s}
+        concurrency: 24
+        rate: 300
+        time_limit: 2s
+    """,
+    "lease-ends-at-tick": """
+        system: {name: craq, managers: 1, ensemble: 0, ping: 300ms, lease: 610ms, detect: 600ms}
+        workload: {name: register, keys: 1, readers: {node: n3, threads: 2}}
+        nemesis: [{fault: partition, targets: [n3], at: 1s, for: 1500ms}]
+        concurrency: 30
+        rate: 100
+        time_limit: 2500ms
+    """,
+    "refusal-at-head": """
+        system: {name: craq, managers: 1, ensemble: 0, ping: 50ms, lease: 100ms, detect: 100ms}
+        workload: {name: cas-register, keys: 20, read_share: 0}
+        nemesis: [{fault: partition, targets: [n1], at: 500ms, for: 2s}]
+        nodes: 5
+        concurrency: 200
+        rate: 100
+        time_limit: 2500ms
+    """,
+    "cut-not-written": """
+        system: {name: craq, managers: 1, ensemble: 0}
+        workload: {name: register, keys: 2, spread: true}
+        nemesis:
+          - {fault: partition, targets: [n1], at: 500ms, for: 1s}
+          - {fault: kill, targets: n1, at: 2300ms, for: 100ms}
+    """,
+    "joining-forgotten": """
+        system: {name: craq, managers: 1, ensemble: 0, join: head}
+        workload: {name: register, keys: 2, spread: true}
+        nemesis:
+          - {fault: kill, targets: n3, at: 300ms, for: 1s}
+          - {fault: slow, links: [[n1, n3]], delay: 100ms, at: 1s, for: 2s}
+          - {fault: kill, targets: n1, when: joining, for: 2s}
+    """,
+    "fence-by-node-clock": """
+        system: {name: craq, managers: 1, ensemble: 0, lease: 1500ms}
+        workload: {name: register, keys: 1, readers: {node: n3, threads: 2}}
+        nemesis:
+          - {fault: bump-clock, targets: m1, by: 2s, at: 300ms, for: 3s}
+          - {fault: partition, targets: [n3], at: 1s, for: 1800ms}
+    """,
+}
+
+
+@pytest.mark.parametrize("bug", WITNESSES)
+def test_bug_shows_from_outside_where_the_correct_system_is_valid(
+    bug: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    written = COMMON | yaml.safe_load(WITNESSES[bug])
+    planted = load_plan(written, [f"system.bug={bug}"])
+    with monkeypatch.context() as blind:
+        for system in (Craq, ZooKeeper):
+            blind.setattr(system, "invariants", lambda self: NoInvariants())
+        seed = next((seed for seed in SEEDS if trial_of(planted, seed, 0, 0).accused_by), None)
+    assert seed is not None, "no seed shows the bug"
+    correct = trial_of(load_plan(written), seed, 0, 0)
+    assert (correct.cause, correct.unknown) == ("", False)

@@ -1,0 +1,35 @@
+"""Every plan of a recipe comes out as it says, in the simulator."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from tests.conftest import LATER
+from tests.support.paths import ROOT
+from tests.support.seeds import Seeds
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run import run_plan
+
+PLANS = sorted((ROOT / "plans/zookeeper/recipes").glob("*.yaml"))
+STARTED = datetime(2026, 1, 1, tzinfo=UTC)
+MOST_OPS = 2000
+LONG = (
+    *("list-append", "config", "config-without-watch", "lock-orphan", "lock-simple"),
+    *("barrier", "counter", "lock-scalable"),
+)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(p, id=p.stem, marks=LATER if p.stem in LONG else []) for p in PLANS],
+)
+def test_plan_of_a_recipe_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
+    for seed in seeds([1]):
+        plan = replace(load_plan(path), seed=seed, driver="sim")
+        outcome = run_plan(plan, results=None, started=STARTED)
+        assert not {name: j for name, j in outcome.results.items() if j.exit}
+        assert outcome.results["stats"].data["count"] <= MOST_OPS

@@ -1,0 +1,136 @@
+"""Correct programs that do something unusual say in a simulated world what they would outside."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.simulated_program import alone
+from weaklink.harness.base.errors import WorldError
+
+pytestmark = pytest.mark.skipif(
+    shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
+)
+
+FIRST = "import os, signal, socket, sqlite3, subprocess, sys, threading, time\n"
+CONNECTED = """
+server = socket.create_server(("", 80))
+client = socket.create_connection(("localhost", 80))
+"""
+PROGRAMS = {  # each prints "True"
+    "files are as old as the clock says": """
+open("new", "w").close(), os.mkdir("folder")
+with open("written", "w") as file:
+    time.sleep(2), file.write("x")
+time.sleep(3), open("touched", "w").close(), time.sleep(1), os.utime("touched")
+ages = [round(time.time() - os.path.getmtime(it)) for it in ("new", "folder", "written", "touched")]
+print(ages == [6, 6, 4, 0] or ages)
+""",
+    "a child that is not simulated does not time out": """
+print(subprocess.run(["sleep", "0.1"], timeout=5).returncode == 0)
+""",
+    "Python is simulated by whatever way a shell comes to it": """
+open("tool", "w").write(f"#!{sys.executable}\\nimport time; exit(time.monotonic() // 1 != 100_000)")
+open("start.sh", "w").write("cd .\\n./tool\\n")
+open("wrapper", "w").write("#!/bin/sh\\n\\nexec sh start.sh\\n")
+os.chmod("tool", 0o755), os.chmod("wrapper", 0o755)
+print([os.system("./tool"), subprocess.call("./wrapper"), os.system("exit 1")] == [0, 0, 256])
+""",
+    "SQLite waits for a lock of another thread": """
+one = sqlite3.connect("db", check_same_thread=False, isolation_level=None)
+one.execute("begin immediate")
+threading.Timer(1, one.execute, ["commit"]).start()
+print(bool(sqlite3.connect("db", timeout=5).execute("create table t (x)")))
+""",
+    "a socket is written to as a file": CONNECTED
+    + """
+os.write(os.dup2(client.fileno(), 50), b"a"), os.fdopen(50, "wb", 0).write(b"b")
+print(server.accept()[0].recv(2, socket.MSG_WAITALL) == b"ab")
+""",
+    "a port of UDP is free though that of TCP lingers": CONNECTED
+    + """
+server.accept()[0].close(), server.close()
+print(not socket.socket(type=socket.SOCK_DGRAM).bind(("", 80)))
+""",
+    "a program learns its address by a socket that sends nothing": """
+one = socket.socket(type=socket.SOCK_DGRAM)
+one.connect(("192.0.2.1", 53))
+print(one.getsockname()[0] == socket.gethostbyname(socket.gethostname()))
+""",
+    "a daemon closes all descriptors": """
+for fd in range(3, 1024):
+    try:
+        os.close(fd)
+    except OSError:
+        pass
+print(not time.sleep(1))
+""",
+    "a child is stopped and goes on": """
+if not (child := os.fork()):
+    time.sleep(2), os._exit(3)
+os.kill(child, signal.SIGSTOP), time.sleep(3)
+stood = os.waitpid(child, os.WNOHANG) == (0, 0)
+os.kill(child, signal.SIGCONT)
+print(stood and os.waitpid(child, 0)[1] == 3 << 8)
+""",
+    "a signal that is blocked comes later": """
+came = []
+signal.signal(signal.SIGUSR1, lambda *_: came.append("signal"))
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+os.kill(os.getpid(), signal.SIGUSR1), time.sleep(1), came.append("first")
+signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGUSR1])
+print(came == ["first", "signal"])
+""",
+    "a function of the system is no method in a class": """
+import io
+class Own:
+    open, stat, sleep = io.open, os.stat, time.sleep
+print(Own().open("file", "w").write("x") == Own().stat("file").st_size and not Own().sleep(1))
+""",
+    "a process finds itself by its number": """
+print(open(f"/proc/{os.getpid()}/comm").read() == open("/proc/self/comm").read())
+""",
+}
+DRAWS = """
+import resource
+print(open("/dev/urandom", "rb").read(8), sqlite3.connect("").execute("select random()").fetchone())
+print(os.times(), resource.getrusage(resource.RUSAGE_SELF))
+subprocess.run("true")
+"""
+
+
+def run(folder: Path, program: str, python: str = sys.executable) -> tuple[str, list[str]]:
+    folder.mkdir(exist_ok=True)
+    command = [python, "-c", FIRST + program]
+    world = alone(folder / "log", command, environment=os.environ, folder=str(folder))
+    return (folder / "log").read_text(), list(world.notes)
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_it_is_so(name: str, tmp_path: Path) -> None:
+    assert run(tmp_path, PROGRAMS[name])[0] == "True\n"
+
+
+def test_chance_of_c_code_is_the_seeds_and_real_children_are_named(tmp_path: Path) -> None:
+    said, notes = run(tmp_path / "a", DRAWS)
+    assert said == run(tmp_path / "b", DRAWS)[0] and "ru_utime" in said
+    assert notes == ["n1: its child true is not simulated"]
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("version", ["3.8", "3.9", "3.10", "3.11", "3.12", "3.13"])
+def test_it_is_so_in_each_python_that_can_be_simulated(version: str, tmp_path: Path) -> None:
+    places = [*Path.home().glob(f".pyenv/versions/{version}.*/bin"), Path("/usr/bin")]
+    python = shutil.which(f"python{version}", path=os.pathsep.join(map(str, places)))
+    if python is None:
+        pytest.skip(f"needs Python {version}: pyenv install {version}")
+    if version == "3.8":
+        with pytest.raises(WorldError, match=r"Python 3\.8 is too old"):
+            run(tmp_path, "", python)
+        return
+    for number, (name, program) in enumerate(PROGRAMS.items()):
+        assert run(tmp_path / str(number), program, python)[0] == "True\n", name

@@ -1,0 +1,30 @@
+"""The live driver with nodes on given hosts, for tests that take a driver as it is."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.drivers.live.driver import LiveDriver
+
+
+class Over:
+    """Drives every test on these hosts, with these options besides its own."""
+
+    name = "live"
+    able = LiveDriver.able
+
+    def __init__(
+        self, hosts: str | tuple[str, ...], options: Mapping[str, Any] | None = None
+    ) -> None:
+        self._hosts = hosts
+        self._options = options or {}
+
+    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
+        """Run one test there."""
+        options = {**setup.options, **self._options}
+        made = replace(setup, hosts=self._hosts, options=options)
+        return LiveDriver().drive(made, steps, on_status)

@@ -1,0 +1,15 @@
+"""Locations in the checkout that tests use."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+DATA = ROOT / "tests" / "data"
+
+
+def bundled_system_plans(pattern: str = "*.yaml") -> list[Path]:
+    """Return the plans for the bundled systems, without ZooKeeper recipes, sorted by file name."""
+    directories = ("craq", "demo", "faults", "raft", "zookeeper")
+    paths = (path for name in directories for path in (ROOT / "plans" / name).glob(pattern))
+    return sorted(paths, key=lambda path: path.name)

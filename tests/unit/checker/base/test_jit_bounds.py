@@ -1,0 +1,58 @@
+"""Kernels stay within their arrays. Machine code does not check that unless it is asked to."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+
+KERNELS = (  # Together, these tests run every kernel.
+    "linearizability/encode/test_encode.py",
+    "linearizability/search/native/test_depth_first.py",
+    "linearizability/search/native/test_frontier.py",
+    "linearizability/search/native/test_string_states.py",
+    "linearizability/search/test_small_keys.py",
+    "linearizability/dispatch/test_batch.py",
+    "linearizability/monitors/test_register.py",
+    "linearizability/monitors/test_register_zones.py",
+    "transactions/test_levels.py",
+)
+LAST = """
+import numpy as np
+from weaklink.checker.base.jit import machine_code
+
+def last(numbers, place):
+    return numbers[place]
+
+print(machine_code(last)(np.arange(3), 2))
+machine_code(last)(np.arange(3), 3)
+"""
+
+
+def looked_at(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    """Python with kernels that look at every index."""
+    env = {**os.environ, "NUMBA_BOUNDSCHECK": "1", "NUMBA_CACHE_DIR": str(folder)}
+    return subprocess.run(
+        [sys.executable, *words], env=env, cwd=ROOT, capture_output=True, text=True
+    )
+
+
+@pytest.mark.real
+@pytest.mark.timeout(1200)
+def test_no_kernel_leaves_its_arrays(tmp_path: Path) -> None:
+    files = [str(ROOT / "tests/unit/checker" / name) for name in KERNELS]
+    done = looked_at(tmp_path, "-m", "pytest", "-q", "--real", "-p", "no:cacheprovider", *files)
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-1000:]
+
+
+@pytest.mark.real
+def test_a_kernel_that_left_its_array_would_be_found(tmp_path: Path) -> None:
+    (tmp_path / "last.py").write_text(LAST)
+    done = looked_at(tmp_path, str(tmp_path / "last.py"))
+    assert done.stdout == "2\n"
+    assert "IndexError" in done.stderr

@@ -1,0 +1,13 @@
+"""Fixtures for the checker's tests."""
+
+from __future__ import annotations
+
+import pytest
+
+from weaklink.checker.base import jit
+
+
+@pytest.fixture(params=["never", "always"], ids=["plain", "compiled"])
+def speed(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run a test twice: with kernels as plain Python, and as machine code."""
+    monkeypatch.setattr(jit, "MODE", request.param)

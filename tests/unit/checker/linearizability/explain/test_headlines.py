@@ -1,0 +1,200 @@
+"""Headlines say what happened to the user's data, and blame the operation that is to blame."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.builders.histories import call, fault, lost, merged, ok
+from weaklink.checker.api import named
+from weaklink.checker.base.budget import default_budget
+from weaklink.checker.linearizability.checker import Linearizable
+from weaklink.checker.run.lost_writes import Lost
+from weaklink.checker.workloads import WORKLOADS
+from weaklink.harness.base.plugins import own
+from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
+from weaklink.harness.store.run_result import Judged, headline, judge
+
+
+def checked(model: str, *parts: list[Any]) -> Result:
+    checker = own(WORKLOADS[model[7:]])() if model.startswith("jepsen:") else None
+    result: Result = (checker or Linearizable(named(model))).check(merged(*parts), default_budget())
+    assert result.verdict == INVALID
+    return result
+
+
+def in_turn(*ops: tuple[Any, ...]) -> list[list[Any]]:
+    """Operations (f, value, answer) one after the other, each by its own process, through n1."""
+    return [
+        [
+            (10 * i, i, "invoke", f, value),
+            (10 * i + 1, i, "ok", f, answer[0] if answer else value, {"node": "n1"}),
+        ]
+        for i, (f, value, *answer) in enumerate(ops)
+    ]
+
+
+def read(value: Any) -> tuple[Any, ...]:
+    return "read", None, value
+
+
+W1, W2, INC = ("write", 1), ("write", 2), ("increment", 1, None)
+IN1, IN2, OUT1 = ("enqueue", 1), ("enqueue", 2), ("dequeue", None, 1)
+
+HEADLINES = [
+    ("register", [W1, W2, read(1)], "stale read: n1 returned 1 after 2 had been written"),
+    ("register", [W1, W1, W2, read(1)], "stale read: n1 returned 1 after 2 had been written"),
+    ("register", [W1, read(None)], "stale read: n1 returned nothing after 1 had been written"),
+    (
+        "register",
+        [W1, W2, read(1), read(1)],
+        "lost write: 2 was acknowledged, but all 2 later reads returned 1",
+    ),
+    (
+        "register",
+        [W1, W2, read(1), read(1), read(2)],
+        "stale read: n1 returned 1 after 2 had been written",
+    ),
+    ("register", [W1, read(7)], "n1 returned 7, which nobody had written"),
+    (
+        "cas-register",
+        [W1, ("cas", [1, 2]), ("cas", [1, 3])],
+        "lost update: two compare-and-sets both replaced 1",
+    ),
+    (
+        "cas-register",
+        [W1, W2, ("cas", [1, 3])],
+        "a compare-and-set matched 1 after 2 had been written",
+    ),
+    (
+        "counter",
+        [INC, INC, read(1)],
+        "the counter is too low: n1 returned 1, but at least 2 had been added",
+    ),
+    (
+        "counter",
+        [INC, read(3)],
+        "the counter is too high: n1 returned 3, but at most 1 had been added",
+    ),
+    ("counter", [("increment", 1, 1)] * 2, "lost update: two increments both returned 1"),
+    (
+        "set",
+        [("add", 1), ("add", 2), ("add", 3), read([2])],
+        "n1 did not return 2 of 3 acknowledged elements",
+    ),
+    ("set", [("add", 1), read([1, 5])], "n1 returned 5, which nobody had added"),
+    ("append-list", [("append", 1), read([])], "n1 did not return 1, which had been acknowledged"),
+    (
+        "append-list",
+        [("append", 1), read([1, 1])],
+        "n1 returned an element twice that was added once",
+    ),
+    ("fifo-queue", [IN1, OUT1, OUT1], "the queue delivered 1 twice"),
+    ("fifo-queue", [IN2, IN1, OUT1], "the queue delivered 1 out of order"),
+    ("fifo-queue", [IN2, OUT1], "the queue delivered 1, which nobody had put in"),
+    ("stack", [("push", 1), ("pop", None)], "the stack said that it was empty when it was not"),
+    ("mutex", [("acquire", None)] * 2, "the lock was granted while it was still held"),
+    ("leased-lock", [("acquire", None, 34)] * 2, "the fencing token 34 was given out twice"),
+    (
+        "leased-lock",
+        [("acquire", None, 34), ("acquire", None, 33)],
+        "the fencing token went back from 34 to 33",
+    ),
+    ("unique-ids", [("generate", None, 5)] * 2, "the id 5 was given out twice"),
+    (
+        "set",  # from which elements may be removed: nothing simple can be said
+        [("add", 1), ("remove", 1), read([1])],
+        "a read through n1 returned [1], though no order of the operations allows it",
+    ),
+    ("jepsen:set", [("add", 1), ("add", 2), read([2])], "1 of 2 acknowledged elements lost"),
+    (
+        "jepsen:counter",
+        [("add", 2), read(1)],
+        "the counter is too low: it read 1, but at least 2 had been added",
+    ),
+    (
+        "jepsen:total-queue",
+        [IN1, IN2, ("drain", None, [2])],
+        "1 of 2 acknowledged values never came out of the queue",
+    ),
+]
+
+
+@pytest.mark.parametrize(("model", "ops", "said"), HEADLINES)
+def test_headline_says_what_happened_to_the_data(model: str, ops: list[Any], said: str) -> None:
+    result = checked(model, *in_turn(*ops))
+    assert result.headline == result.anomalies[0].headline == said
+
+
+def test_write_is_not_called_lost_where_only_another_node_was_read() -> None:
+    reads = [ok(t, t + 1, 1, "read", None, node="n2") for t in (5, 7)]
+    result = checked("register", ok(0, 1, 0, "write", 1, node="n1"), *reads)
+    assert result.headline.startswith("stale read: n2 ")
+
+
+@pytest.mark.parametrize("before", [[], ok(0, 1, 9, "write", 15)], ids=["unique", "searched"])
+@pytest.mark.parametrize("is_old_first", [True, False])
+def test_of_two_reads_that_disagree_the_one_with_the_older_value_is_blamed(
+    before: list[Any], is_old_first: bool
+) -> None:
+    old, new = (220, 250) if is_old_first else (250, 220)
+    parts = [
+        before,
+        ok(100, 160, 0, "write", 15, node="n1"),
+        ok(150, 190, 3, "write", 16, node="n1"),
+        ok(old, old + 20, 11, "read", 15, node="n2"),
+        ok(new, new + 10, 0, "read", 16, node="n1"),
+    ]
+    (anomaly,) = checked("register", *parts).anomalies
+    assert merged(*parts).ops[anomaly.at].process == 11
+    assert anomaly.sentence.startswith("read by process 11 through n2 returned 15 at ")
+    assert anomaly.headline.startswith("stale read: n2 returned 15 after 16 had been ")
+
+
+def test_counter_says_how_many_increments_were_possible() -> None:
+    unanswered = [lost(5, process, "increment", 1) for process in (7, 8)]
+    (anomaly,) = checked("counter", *in_turn(INC, read(9)), *unanswered).anomalies
+    assert anomaly.sentence.endswith("1 had certainly been added, and up to 2 more may have been")
+
+
+def test_times_in_the_sentence_of_a_lost_element_are_all_of_its_add() -> None:
+    history = merged(
+        call(1_000, 1_100, 0, "add", 7, 7, node="n1"),  # which n1 still has: it is not lost
+        fault(8_999, "start-partition", state="installed", shape="[n2]"),
+        call(10_000, 10_100, 0, "add", 353, 353, node="n2"),
+        fault(11_999, "kill", state="installed", shape="n2"),
+        call(16_000, 16_691, 1, "elements", None, [7], node="n1"),
+        call(16_000, 16_691, 2, "elements", None, [], node="n2"),
+    )
+    result = Lost().check(history, default_budget())
+    assert headline({"lost": judge("lost", result, {})}) == "1 of 2 acknowledged elements lost"
+    assert result.anomalies[0].sentence.endswith(
+        "353 was the first; add 353 of key 1 was acknowledged through n2 at 10.1 s, "
+        "1.1 s after partition [n2] and 1.9 s before kill n2"
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "judged", "said"),
+    [
+        ("lost", Judged(VALID, VALID), ""),
+        ("lost", Judged(INVALID, INVALID, "all is lost"), ""),
+        (
+            "lost",
+            Judged(VALID, INVALID),
+            'The check "lost" was expected to fail, but nothing wrong was found',
+        ),
+        (
+            "all is paid",
+            Judged(UNKNOWN, VALID, "nobody asked"),
+            'No verdict from the promise "all is paid": nobody asked',
+        ),
+        ("nodes", Judged(INVALID, VALID, "n2 ended\n  panic: x"), "n2 ended"),
+        ("mine", Judged(INVALID, VALID, "word " * 99), "Word" + " word" * 30 + "..."),
+    ],
+)
+def test_run_has_a_headline_where_it_is_not_as_expected(
+    name: str, judged: Judged, said: str
+) -> None:
+    assert headline({name: judged}) == said

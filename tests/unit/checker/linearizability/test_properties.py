@@ -1,0 +1,127 @@
+"""What must hold of any history: what was really done is accepted, and doubt never accuses."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from tests.support.oracles import linearizability
+from tests.support.seeds import Seeds
+from weaklink import MODELS, check
+from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
+
+NAMES = ("register", "cas-register", "kv-append", "mutex", "append-list", "counter", "kv")
+
+
+def valid(seeds: Iterator[int], what: str) -> Iterator[tuple[random.Random, Any, History]]:
+    """Of the histories that are drawn those that are valid, with dice and model."""
+    for seed in seeds:
+        rng = random.Random(f"{what}/{seed}")
+        name = rng.choice(NAMES)
+        model = MODELS[name]()
+        history = linearizability.Dice(rng, model, name).history(20)
+        if check(history, model).verdict == VALID:
+            yield rng, model, history
+
+
+def test_forgetting_an_answer_never_accuses(seeds: Seeds) -> None:
+    tried = 0
+    for rng, model, history in valid(seeds(150), "forget"):
+        done = [i for i, op in enumerate(history.ops) if op.type in (OK, FAIL)]
+        if not done:
+            continue
+        lost = rng.choice(done)
+        asked = history.ops[history.partner[lost]]
+        if history.ops[lost].type == FAIL and asked.f not in ("read", "get"):
+            continue  # a refusal that is forgotten may have happened: that is another history
+        ops = [
+            replace(op, process=10_000) if i > lost and op.process == asked.process else op
+            for i, op in enumerate(history.ops)
+            if i != lost
+        ]
+        assert check(History(ops), model).verdict == VALID, (lost, history.ops)
+        tried += 1
+    assert tried > seeds.cases / 8
+
+
+def test_what_was_recorded_up_to_some_time_of_a_legal_history_is_legal(seeds: Seeds) -> None:
+    tried = 0
+    for rng, model, history in valid(seeds(150), "until"):
+        end = rng.randint(-1, history.end)
+        before = [op for op in history.ops if op.time <= end]
+        assert check(History(before), model).verdict == VALID, (end, history.ops)
+        tried += 1
+    assert tried > seeds.cases / 6
+
+
+def test_read_may_return_what_is_written_at_that_same_time_further_down_the_file() -> None:
+    read = (Op(0, 0, 0, INVOKE, "read"), Op(1, 0, 0, OK, "read", 0))
+    write = (Op(2, 0, 1, INVOKE, "write", 0), Op(3, 1, 1, OK, "write", 0))
+    assert check(History([*read, *write]), "register").verdict == VALID
+    assert check(History(read), "register").verdict == INVALID
+
+
+def test_later_returns_never_accuse(seeds: Seeds) -> None:
+    tried = 0
+    for _, model, history in valid(seeds(150), "later"):
+        # every process its own, so that operations of one may overlap when they are stretched
+        process = {}
+        for i, op in enumerate(history.ops):
+            process[i] = i if op.type == INVOKE else process[history.partner[i]]
+        ops = [
+            replace(op, process=process[i], time=op.time if op.type == INVOKE else op.time + 3)
+            for i, op in enumerate(history.ops)
+        ]
+        assert check(History(ops), model).verdict == VALID, history.ops
+        tried += 1
+    assert tried > seeds.cases / 6
+
+
+def really_done(rng: random.Random, clients: int, count: int, unknown: float) -> History:
+    """What a correct register with compare-and-set would have answered, with lost answers."""
+    free = [0] * clients
+    lives = [0] * clients
+    plan = []
+    for _ in range(count):
+        c = rng.randrange(clients)
+        call = free[c] + rng.randint(0, 3)
+        ret = call + rng.randint(1, 30)
+        free[c] = ret + 1
+        plan.append((rng.uniform(call, ret), c, call, ret))
+    lines, state = [], None
+    values = rng.randint(2, 5)
+    for _, c, call, ret in sorted(plan):
+        f = rng.choice(("read", "write", "cas"))
+        new = rng.randrange(values)
+        old = rng.choice([state, rng.randrange(values)])
+        value: Any = None if f == "read" else new if f == "write" else [old, new]
+        process = c + 1000 * lives[c]
+        type_, result, error = OK, value, None
+        if f == "read":
+            result = state
+        elif f == "cas" and old != state:
+            type_, error = FAIL, "precondition-failed"
+        lost = rng.random() < unknown
+        if f != "read" and error is None and not (lost and rng.random() < 0.3):
+            state = new
+        if lost:
+            type_, error = INFO, "timeout"
+            lives[c] += 1
+        lines.append((call, 0, len(lines), Op(-1, call, process, INVOKE, f, value)))
+        done = Op(-1, ret, process, type_, f, result)
+        lines.append((ret, 1, len(lines), done if error is None else replace(done, error=error)))
+    lines.sort(key=lambda line: line[:3])
+    return History([replace(op, index=i) for i, (_, _, _, op) in enumerate(lines)])
+
+
+def test_what_was_really_done_is_never_accused(seeds: Seeds) -> None:
+    for seed in seeds(60):
+        rng = random.Random(seed)
+        history = really_done(rng, rng.randint(2, 12), 150, rng.choice((0.0, 0.02, 0.1)))
+        result = check(history, "cas-register", time_limit=20)
+        assert result.verdict == VALID, result.cause

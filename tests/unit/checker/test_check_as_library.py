@@ -1,0 +1,112 @@
+"""The checker serves other projects: from a pytest of theirs, with types, and without the rest."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+
+DOC = ROOT / "docs/how-to/library.md"
+
+USER = """
+from tests.support.paths import ROOT
+from weaklink import UNKNOWN, CasRegister, History, Model, Op, Result, check, load
+
+
+class Light(Model):
+    def initial(self) -> bool:
+        return False
+
+    def step(self, state: bool, f: str, value: object, result: object) -> bool | None:
+        if f == "switch":
+            return not state
+        return state if result is UNKNOWN or result == state else None
+
+
+def judge(model: Model, ops: list[Op]) -> Result:
+    return check(History(ops), model, time_limit="2s", explain=False)
+
+
+def verdicts(path: str) -> list[str]:
+    ops = [Op(0, 0, 1, "invoke", "switch"), Op(1, 5, 1, "ok", "switch")]
+    found = [judge(Light(), ops), check(path, CasRegister), check(load(path), "cas-register")]
+    return [result.verdict for result in found]
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    """Another project's folder, from which this repository is not seen."""
+    (tmp_path / "pyproject.toml").write_text("[tool.pytest.ini_options]\n[tool.mypy]\n")
+    return tmp_path
+
+
+def python(project: Path, *words: str) -> str:
+    """What a Python of that project prints; the packages are found on its path."""
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "src"), "MYPYPATH": ""}
+    done = subprocess.run(
+        [sys.executable, *words],
+        cwd=project,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def example(name: str = "test_store.py") -> str:
+    found = re.findall(rf"<!-- example: {name} -->\n```python\n(.*?)```", DOC.read_text(), re.S)
+    assert len(found) == 1
+    return str(found[0])
+
+
+def test_the_examples_of_the_docs_are_tests_that_pass_in_another_project(project: Path) -> None:
+    for name in ("test_store.py", "test_craq.py"):
+        (project / name).write_text(example(name))
+    assert "3 passed" in python(project, "-m", "pytest", "-q", "-p", "no:cacheprovider")
+
+
+@pytest.mark.real
+@pytest.mark.ci
+def test_a_user_of_the_library_is_checked_by_mypy_strictly(project: Path) -> None:
+    """What mypy knows of the checker is kept: to find it out takes ten seconds."""
+    (project / "user.py").write_text(USER)
+    (project / "test_store.py").write_text(example())
+    (project / "wrong.py").write_text("import user\n\nit: int = user.judge(user.Light(), [])\n")
+    words = ("--strict", "--cache-dir", str(ROOT / ".mypy_cache" / "library"), ".")
+    with pytest.raises(AssertionError) as told:
+        python(project, "-m", "mypy", *words)
+    assert "wrong.py:3: error: Incompatible types in assignment" in str(told.value)
+    assert "Found 1 error in 1 file (checked 3 source files)" in str(told.value)
+
+
+def test_what_the_users_file_does_it_does_right(project: Path) -> None:
+    (project / "user.py").write_text(USER)
+    line = '{"index":0,"time":0,"process":0,"type":"invoke","f":"read","value":null}'
+    (project / "h.jsonl").write_text(line + "\n")
+    found = python(project, "-c", "import user; print(user.verdicts('h.jsonl'))")
+    assert found.strip() == "['valid', 'valid', 'valid']"
+
+
+def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> None:
+    (project / "test_store.py").write_text(example())
+    code = """
+import sys, test_store
+for late, verdict in ((False, "valid"), (True, "invalid")):
+    test_store.test_store(late, verdict)
+heavy = {"numpy", "numba", "networkx", "matplotlib", "typer", "rich"} & set(sys.modules)
+print(sorted(heavy), sorted(n for n in sys.modules if n.startswith(
+    ("weaklink.harness.drivers.sim", "weaklink.harness.drivers.live", "weaklink.harness.runner.run",
+     "weaklink.harness.runner.build", "weaklink.harness.cli", "weaklink.workloads",
+     "weaklink.systems", "weaklink.harness.cli.main"))))
+from weaklink import *
+"""
+    assert python(project, "-c", code).split() == ["[]", "[]"]

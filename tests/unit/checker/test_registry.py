@@ -1,0 +1,22 @@
+"""The checkers that a plan can name."""
+
+from __future__ import annotations
+
+from weaklink import (
+    checker,
+)
+from weaklink.harness.base.plugins import own
+
+
+def test_the_registry_has_the_checkers_that_need_no_model() -> None:
+    assert sorted(checker.REGISTRY) == [
+        "availability",
+        "bounded-staleness",
+        "convergence",
+        "faults",
+        "revisions",
+        "stats",
+        "transactions",
+        "zookeeper",
+    ]
+    assert all(own(where)().name == name for name, where in checker.REGISTRY.items())

@@ -1,0 +1,62 @@
+"""The same seed gives the same run of any system under any faults, whatever PYTHONHASHSEED is."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+from msgspec import json
+
+from tests.support.paths import ROOT
+from tests.support.seeds import Seeds
+
+RUN = """
+import sys
+from hashlib import sha256
+from pathlib import Path
+
+from msgspec import json
+
+from weaklink.harness.runner import build
+from weaklink.harness.history.history import encode
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.runner.build import load_plan
+
+def ran(name, seed, *settings):
+    plan = load_plan(bundled_plan(name), [f"seed={seed}", *settings])
+    test, ops = build.test(plan), []
+    steps = Interpreter(test.generator, plan.concurrency, ops.append)
+    ending = test.driver.drive(test.setup, steps, lambda status: None)
+    told = repr([ending.dumps, ending.figures]).encode() + b"".join(map(encode, ops))
+    return [len(ops), sha256(told).hexdigest()]
+
+seed, short = int(sys.argv[1]), "time_limit=4s"
+storms = ("raft-storm", "shard-storm", "zookeeper-guarantee")
+runs = {name: ran(name, seed, short) for name in storms}
+for number in (seed, seed + 1):
+    runs[f"toy {number}"] = ran("toy-split-brain", number, short, "nemesis.0.at=1s")
+print(json.encode(runs).decode())
+"""
+
+
+def runs(seed: int, hash_seed: int) -> dict[str, tuple[int, str]]:
+    """Of each run, in a process of its own, how many lines it has and their hash, which also is one
+    of all that was sent (`trace_hash`), and of what the nodes held at the end."""
+    done = subprocess.run(
+        [sys.executable, "-c", RUN, str(seed)],
+        env={**os.environ, "PYTHONHASHSEED": str(hash_seed), "PYTHONPATH": str(ROOT / "src")},
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    return json.decode(done.stdout, type=dict[str, tuple[int, str]])
+
+
+def test_hash_seed_changes_nothing_and_another_seed_everything(seeds: Seeds) -> None:
+    for seed in seeds([1]):
+        first = runs(seed, hash_seed=1)
+        assert min(lines for lines, _ in first.values()) > 200
+        assert first == runs(seed, hash_seed=2)
+        assert first[f"toy {seed}"] != first[f"toy {seed + 1}"]

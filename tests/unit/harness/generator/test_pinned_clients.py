@@ -1,0 +1,82 @@
+"""Witnesses stay at the node that a fault hits."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.op import INVOKE, Op
+from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.runner import build
+from weaklink.harness.runner.build import load_plan
+
+PLAN = {
+    "name": "x",
+    "system": "raft",
+    "workload": {"name": "register", "keys": 2},
+    "nemesis": [
+        {"fault": "partition", "targets": "n2", "clients": True, "at": "1s", "for": "500ms"},
+        {"fault": "pause", "targets": "n3", "at": "2s", "for": "500ms"},
+    ],
+    "time_limit": "3s",
+    "rate": 100,
+    "concurrency": 10,
+    "witnesses": {"readers": 2, "writers": 6},
+}
+
+
+def asked(**changes: Any) -> list[Op]:
+    """The invocations of a run before its final reads."""
+    test, ops = build.test(load_plan({**PLAN, **changes})), list[Op]()
+    test.driver.drive(test.setup, Interpreter(test.generator, 10, ops.append), lambda status: None)
+    return [op for op in ops if op.type == INVOKE and op.time < 3 * SECOND]
+
+
+def thread(op: Op) -> int:
+    return int(op.process) % 10
+
+
+def test_they_rest_until_a_fault_and_then_stay_where_it_was() -> None:
+    theirs = [op for op in asked() if thread(op) >= 2]
+    assert min(op.time for op in theirs) > SECOND
+    assert {op.node for op in theirs if op.time < 2 * SECOND} == {"n2"}
+    assert {op.node for op in theirs if op.time > 2010 * MS} == {"n3"}
+    assert {op.f for op in theirs if thread(op) < 4} == {"read"}
+    assert {op.f for op in theirs if thread(op) >= 4} == {"write"}
+
+
+def test_writes_go_out_while_others_wait_and_some_are_left_for_later() -> None:
+    pause = {"fault": "pause", "targets": "all", "at": "500ms", "for": "3s"}
+    ops = asked(system={"name": "raft", "timeout": "3s"}, nemesis=[pause])
+    times = [op.time for op in ops if op.f == "write" and thread(op) >= 4]
+    assert len(times) == 6
+    assert times[1] - times[0] < 300 * MS and times[-1] - times[0] > 1500 * MS
+
+
+def test_a_workload_that_only_writes_leaves_readers_idle() -> None:
+    ops = asked(workload={"name": "register", "read_share": 0})
+    assert len(ops) > 50 and not [op for op in ops if thread(op) in (2, 3)]
+
+
+def test_they_are_saved_with_the_plan(tmp_path: Path) -> None:
+    plan = load_plan(PLAN)
+    (tmp_path / "x.yaml").write_text(dump_plan(plan))
+    assert load_plan(tmp_path / "x.yaml").witnesses == plan.witnesses
+
+
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [
+        ({"concurrency": 8}, "they are 8 of the 8 clients in `concurrency`"),
+        ({"system": "zookeeper", "workload": "lock"}, "lock's clients cannot be moved"),
+        ({"witnesses": {"reader": 1}}, "did you mean 'readers'"),
+    ],
+)
+def test_what_cannot_have_them_is_refused(changes: dict[str, Any], said: str) -> None:
+    with pytest.raises(PlanError, match=said):
+        load_plan({**PLAN, **changes})

@@ -1,0 +1,337 @@
+"""What a plan asks of a system, a workload or a driver that cannot do it is refused early."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.fakes.perfect_store import play
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.rng import stream
+from weaklink.harness.cli.commands.run import run
+from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.nemesis import Cut, Mend
+from weaklink.harness.contracts.service_time import Costs
+from weaklink.harness.contracts.system import plain
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.runner import build, validation
+from weaklink.harness.runner.plan_loader import Flags
+from weaklink.nemesis import REGISTRY as FAULTS
+from weaklink.systems.toy import Toy
+
+
+def plan(system: str = "craq", *, workload: str = "register", **fault: Any) -> Plan:
+    """A plan with at most one fault."""
+    nemesis = (Named(fault.pop("fault"), fault),) if fault else ()
+    return Plan("x", Named(system), Named(workload), nemesis=nemesis)
+
+
+@pytest.mark.parametrize("driver", ["sim", "live"])
+def test_clients_work_until_the_time_limit_also_where_the_faults_end_before(driver: str) -> None:
+    cut = Named("partition", {"targets": "n1", "at": "1s", "for": "1s"})
+    plan = Plan("x", Named("toy"), Named("register"), driver=driver, nemesis=(cut,), rate=100)
+    history = play(build.test(replace(plan, time_limit=4 * SECOND)).generator, plan.concurrency)
+    last = max(op.time for op in history if op.f == "write")
+    assert 0 <= last - 4 * SECOND + 50 * MS <= 200 * MS
+    assert [op.f for op in history if op.process == "nemesis"][-1] == "stop-partition"
+
+
+def test_workload_that_the_system_cannot_do_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Toy, "supports", frozenset({"read", "write"}))
+    assert build.validate(plan("toy", workload="cas-register")) == [
+        ("workload", "'toy' cannot do cas: it supports read, write")
+    ]
+    assert build.validate(plan("toy", workload="register")) == []
+
+
+def test_fault_that_the_system_cannot_do_is_refused() -> None:
+    cannot = "'toy' cannot do add-node, remove-node, which"
+    assert build.validate(plan("toy", fault="member")) == [("nemesis.0", f"{cannot} member needs")]
+    assert build.validate(plan("toy", fault="kill", wipe=True)) == [
+        ("nemesis.0", f"{cannot} kill needs")
+    ]
+    assert build.validate(plan("toy", fault="kill")) == []
+    assert build.validate(plan("raft", fault="member")) == []
+
+
+def test_move_where_there_are_too_few_chains_is_told_how_many_it_takes() -> None:
+    assert build.validate(plan(fault="move")) == [
+        (
+            "nemesis.0",
+            "'craq' cannot do begin-move, move-range, which move needs: that takes "
+            "`chains: 2` or more",
+        )
+    ]
+    two = Named("craq", {"chains": 2})
+    assert build.validate(replace(plan(fault="move", shards=3), system=two)) == [
+        ("nemesis.0.shards", "3 are asked for, but 'craq' has 2 here")
+    ]
+    assert build.validate(replace(plan(fault="move", shards=2), system=two)) == []
+    assert build.validate(replace(plan(fault="move"), system=two)) == []
+
+
+def test_option_of_the_workload_that_the_system_is_given_otherwise_is_refused() -> None:
+    def wrong(system: dict[str, Any], **workload: Any) -> list[tuple[str, str]]:
+        made = replace(plan(), system=Named("craq", system), workload=Named("kv", workload))
+        return build.validate(made)
+
+    asked = {"read_mode": "bounded", "bound": "500ms"}
+    assert wrong({}, **asked) == wrong(asked, **asked) == wrong({"bound": "500ms"}, **asked) == []
+    assert wrong({"bound": "2s"}, **asked) == [
+        ("workload.bound", "'500ms', but system.bound is '2s': give it once")
+    ]
+    assert [field for field, _ in wrong({}, bound="500ms")] == ["workload.bound"]
+    assert [field for field, _ in wrong(asked, bound="500ms")] == ["workload.bound"]
+
+
+@pytest.mark.parametrize(
+    ("system", "option", "value", "what"),
+    [
+        ("craq", "spares", -1, "cannot be negative, got -1"),
+        ("craq", "ensemble", -1, "cannot be negative"),
+        ("raft", "timeout", "0s", "too short: '0s' (1ms or more)"),  # no time would ever pass
+        ("etcd", "heartbeat", "10x", "not a duration: '10x' (a number and ns, us, ms, s, m or h)"),
+    ],
+)
+def test_value_that_a_system_cannot_have_is_refused_with_its_option(
+    system: str, option: str, value: Any, what: str
+) -> None:
+    assert build.validate(replace(plan(), system=Named(system, {option: value}))) == [
+        (f"system.{option}", f"system {system!r}: {option}: {what}")
+    ]
+
+
+def test_fault_that_the_driver_cannot_do_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SimDriver, "able", frozenset({Cut, Mend}))
+    assert build.validate(plan(fault="kill")) == [
+        ("nemesis.0", "the sim driver cannot do kill (Kill, Start)")
+    ]
+    assert build.validate(plan(fault="partition")) == []
+
+
+def test_role_that_no_node_of_the_system_has_is_refused() -> None:
+    assert build.validate(plan("raft", fault="kill", targets=["leader", "head"])) == [
+        ("nemesis.0.targets", "'raft' has no head; its roles: follower, leader")
+    ]
+    assert build.validate(plan(fault="kill", targets="head")) == []
+
+
+def test_cost_of_a_message_that_the_system_does_not_have_is_refused() -> None:
+    def wrong(system: str, **costs: Any) -> list[tuple[str, str]]:
+        return build.validate(replace(plan(system), costs=Costs(**costs)))
+
+    known = "adopted, beat, reply, request, request/cas, request/read, request/write, state, write"
+    assert wrong("toy", receive={"zzz": 1}, nodes={"n9": 2.0}) == [
+        ("costs.zzz", f"'toy' has no such message: Known: {known}, written"),
+        ("costs.nodes.n9", "there is no node 'n9': one of n1, n2, n3"),
+    ]
+    assert wrong("toy", receive={"request/raed": 1}, send={"reply": 1}) == [
+        (
+            "costs.request/raed",
+            "'toy' has no such message: did you mean 'request/read'? Known: request/read, "
+            "request/write, request/cas, request, adopted, beat, reply, state, write, written",
+        )
+    ]
+    said = wrong("craq", receive={"updat": 1})[0][1]
+    assert said.startswith("'craq' has no such message: did you mean 'update'? Known: update, ")
+    assert said.count(",") == 11 and " more" in said
+    assert "getdata" not in said  # of the service inside it, whose messages come last
+    assert wrong("toy", nodes={"n1": 2.0}) == [
+        ("costs.nodes", "no message has a cost that could be multiplied")
+    ]
+    assert wrong("craq", receive={"request/read": 1, "Request/getdata": 1, "append": 1}) == []
+    assert wrong("zookeeper", receive={"request/getdata": 1, "forward/multi": 1}) == []
+    assert wrong("raft", receive={"write/put": 1, "appended": 1}, send={"append": 1}) == []
+
+
+def test_simulator_has_no_hosts() -> None:
+    asked = replace(plan("toy"), hosts="namespaces")
+    assert build.validate(asked) == [
+        ("hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)")
+    ]
+    assert build.validate(replace(asked, driver="live")) == []
+
+
+def test_packet_filter_needs_addresses() -> None:
+    faults = (Named("partition"), Named("packet", {"loss": 0.1}), Named("packet"))
+    asked = replace(plan("toy"), driver="live", options={"fabric": "nft"}, nemesis=faults)
+    assert build.validate(asked) == [
+        (
+            "options.fabric",
+            "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`",
+        )
+    ]
+    assert build.validate(replace(asked, hosts="namespaces")) == []  # the hosts may have netem
+    assert build.validate(replace(asked, hosts="namespaces", options={})) == []
+
+
+def test_live_run_has_no_costs() -> None:
+    asked = replace(plan("toy"), driver="live", costs=Costs({"request": 1}))
+    assert build.validate(asked) == [
+        ("costs", "only the simulator knows costs: a live run takes the time that it takes")
+    ]
+
+
+def test_administrator_gets_the_client_without_the_workloads_own() -> None:
+    def wrap(core: Any, me: str, rng: Any) -> Any:
+        return ("mine", core)
+
+    bare = Toy(3)
+    load = Workload("recipe", frozenset(), None, None, {}, wrap=wrap)
+    made = build.wrapped(bare, load)
+    assert plain(made) is bare and plain(bare) is bare
+    assert made.client("c0", "n1", stream(1, "c0"))[0] == "mine"  # type: ignore[index]
+
+
+def test_an_expectation_of_a_check_that_is_not_made_is_a_mistake() -> None:
+    """It would come out as expected whatever the system did."""
+    invalid = replace(plan(), expect={"transactions": "invalid"})
+    (mistake,) = build.validate(invalid)
+    assert mistake[0] == "expect.transactions" and "no such check is made here" in mistake[1]
+    assert build.validate(replace(invalid, checkers=("transactions",))) == []
+
+
+def test_of_two_nodes_none_is_expendable() -> None:
+    for fault in ("kill", "partition"):
+        of_two = replace(plan(fault=fault, targets="expendable"), nodes=2)
+        why = "no node is expendable: that takes 3 nodes or more"
+        assert build.validate(of_two) == [("nemesis.0.targets", why)]
+        assert build.validate(replace(of_two, nodes=3)) == []
+
+
+def test_a_partition_that_cuts_nothing_is_a_mistake() -> None:
+    for targets in ("all", ["n1", "n2", "n3"], {"n1": []}):
+        (mistake,) = build.validate(plan("toy", fault="partition", targets=targets))
+        assert mistake[0] == "nemesis.0.targets" and "cuts nothing" in mistake[1]
+    for target in ("one", "primaries", "leader", "majorities-ring", "bridge", {"n1": ["n2"]}):
+        assert build.validate(plan("toy", fault="partition", targets=target)) in ([], [
+            ("nemesis.0.targets", "'toy' has no leader; its roles: none")])  # fmt: skip
+
+
+GET = {"http": {"read": {"get": "/"}}}
+
+
+@pytest.mark.parametrize(
+    ("system", "name"),
+    [
+        (Named("toy"), "toy"),
+        (Named("maelstrom", {"bin": "bin/kv.py"}), "kv"),
+        (Named("program", {"command": ["kvd", "{client}"], "client": GET}), "kvd"),
+        (Named("my.module:make"), "my.module:make"),
+    ],
+)
+def test_a_program_is_called_by_its_own_name(system: Named, name: str) -> None:
+    assert build.system_name(Plan("x", system, Named("cas-register"))) == name
+
+
+@pytest.mark.parametrize(
+    ("asked", "workload", "wrong"),
+    [
+        ({"enqeue": "{value}", "dequeue": ""}, "queue", "'enqeue' meant to be 'enqueue'"),
+        ({"push": "{value}", "pop": ""}, "queue", "cannot do dequeue, enqueue: it supports pop"),
+        ({"read": "", "write": "{value}"}, "register", "5 keys, and {key} is missing in read, wr"),
+    ],
+)
+def test_requests_that_do_not_fit_the_workload_are_refused(
+    asked: dict[str, str], workload: str, wrong: str
+) -> None:
+    client = {"http": {f: {"post": f"/{path}"} for f, path in asked.items()}}
+    program = Named("program", {"command": ["kvd", "{client}"], "client": client})
+    mistakes = build.validate(Plan("x", program, Named(workload), driver="live"))
+    assert [field for field, what in mistakes if wrong in what] == ["workload"], mistakes
+
+
+def test_a_system_that_takes_any_option_is_given_each(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "open_toy.py").write_text("""
+from weaklink.systems.toy import Toy
+
+class Open(Toy):
+    def __init__(self, nodes, **options):
+        super().__init__(nodes)
+        self.options = options
+""")
+    monkeypatch.syspath_prepend(str(tmp_path))
+    built: Any = build.system(SystemSpec("open_toy:Open", 2, {"colour": "red"}))
+    assert built.options == {"colour": "red"}
+
+
+COUNTED = """
+from weaklink import for_plans
+from weaklink.checker.run.faults import Faults
+from weaklink.systems.toy import Toy
+from weaklink.workloads import REGISTRY
+
+BUILT = []
+
+@for_plans
+def system(nodes):
+    BUILT.append("system")
+    return Toy(nodes)
+
+@for_plans
+def workload(nodes, rng):
+    BUILT.append("workload")
+    return REGISTRY["register"](nodes=nodes, rng=rng)
+
+@for_plans
+def checker():
+    BUILT.append("checker")
+    return Faults()
+"""
+PARTS = ["workload", "system", "fault", "validated", "checker"]
+
+
+@pytest.fixture
+def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """What has been built of the plan counted.yaml, which is in the present folder."""
+    (tmp_path / "counted.py").write_text(COUNTED)
+    (tmp_path / "counted.yaml").write_text(
+        "{system: 'counted:system', workload: 'counted:workload', checkers: ['counted:checker'],"
+        " nemesis: {fault: pause, at: 1s, for: 1s}, nodes: 1, time_limit: 3s, rate: 50,"
+        " require: {during_faults: 0}}"
+    )
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.delitem(sys.modules, "counted", raising=False)
+    log: list[str] = import_module("counted").BUILT
+
+    def noting(what: str, make: Any) -> Any:
+        return lambda *given: (log.append(what), make(*given))[1]
+
+    monkeypatch.setitem(FAULTS, "pause", noting("fault", FAULTS["pause"]))
+    monkeypatch.setattr(validation, "of_fault", noting("validated", validation.of_fault))
+    return log
+
+
+def test_run_validates_its_plan_once_and_builds_each_part_once(built: list[str]) -> None:
+    assert run(["counted.yaml"], Flags(), json=True, report=None) == 0
+    assert built == PARTS
+
+
+def test_plan_that_is_not_to_run_builds_nothing_of_the_users_own(built: list[str]) -> None:
+    build.load_plan(Path("counted.yaml"))
+    assert built == ["fault"]
+
+
+def test_no_two_runs_share_parts(built: list[str]) -> None:
+    loaded = build.load_plan(Path("counted.yaml"), to_run=True)
+    for again in (replace(loaded, seed=1), pickle.loads(pickle.dumps(loaded)), loaded, loaded):
+        build.test(again)
+    assert built == 4 * PARTS
+
+
+def test_plan_that_was_changed_after_loading_is_validated_again(built: list[str]) -> None:
+    loaded = build.load_plan(Path("counted.yaml"), to_run=True)
+    with pytest.raises(PlanError, match="hosts: the simulator has no hosts"):
+        build.test(replace(loaded, hosts="namespaces"))

@@ -1,0 +1,121 @@
+"""Clients by lines of text: what is sent, and what comes of each answer."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.history.op import Op, invoke
+from weaklink.systems.external.client_config import Asking, asking
+from weaklink.systems.external.clients.text_protocol import Text
+
+CACHE = {
+    "read": Text(send="get k{key}", answer="VALUE k{key} 0 {size}\n{value}\nEND", missing="END"),
+    "write": Text(send="set k{key} 0 0 {size}\n{value}", answer="STORED", refused="NOT_STORED"),
+}
+QUEUE: dict[str, Text | list[Text]] = {
+    "enqueue": Text(send="put 0 0 60 {size}\n{value}", answer="INSERTED {id}"),
+    "dequeue": [
+        Text(send="reserve", answer="RESERVED {id} {size}\n{value}", missing="TIMED_OUT"),
+        Text(send="delete {id}", answer="DELETED"),
+    ],
+}
+
+
+def done(calls: Any, op: Op, answers: Mapping[str, str]) -> Any:
+    """What an operation comes to at a server that answers these requests so, and closes the
+    connection after any other."""
+
+    served: list[Any] = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        served.append(asyncio.current_task())
+        while True:
+            request = (await reader.read(1 << 16)).decode()
+            if request not in answers:
+                break
+            writer.write(answers[request].encode())
+        writer.close()
+        await writer.wait_closed()
+
+    async def ask() -> Any:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            place = Place("n1", "127.0.0.1", {"client": port})
+            client = await asking(Asking(text=calls)).open(place)
+            came = await client.invoke(op)
+            await client.close()
+            await asyncio.gather(*served)
+            return came.type, came.value if came.type == "ok" else came.error
+
+    return asyncio.run(ask())
+
+
+READ, WRITE = invoke("read", key=3), invoke("write", 7, key=3)
+GET, SET = "get k3\r\n", "set k3 0 0 1\r\n7\r\n"
+
+
+def test_values_are_read_by_their_length() -> None:
+    assert done(CACHE, READ, {GET: "VALUE k3 0 2\r\n42\r\nEND\r\n"}) == ("ok", 42)
+    assert done(CACHE, READ, {GET: "VALUE k3 0 8\r\nEND\r\nEND\r\nEND\r\n"}) == ("ok", "END\r\nEND")
+    assert done(CACHE, READ, {GET: "END\r\n"}) == ("ok", None)
+
+
+def test_only_what_the_plan_knows_is_certain() -> None:
+    assert done(CACHE, WRITE, {SET: "STORED\r\n"}) == ("ok", 7)
+    assert done(CACHE, WRITE, {SET: "NOT_STORED\r\n"}) == ("fail", ["refused", "NOT_STORED"])
+    strange = ["odd-answer", "SERVER_ERROR"]
+    assert done(CACHE, WRITE, {SET: "SERVER_ERROR\r\n"}) == ("info", strange)
+    assert done(CACHE, READ, {GET: "SERVER_ERROR\r\n"}) == ("fail", strange)
+    assert done(CACHE, READ, {GET: "VALUE k4 0 2\r\n42\r\nEND\r\n"})[0] == "fail"  # of another key
+    closed = "the connection was closed before the whole answer was there"
+    assert done(CACHE, WRITE, {}) == ("info", ["connection-lost", closed])
+    assert done(CACHE, READ, {})[0] == "fail"
+
+
+def test_a_job_is_taken_once_it_is_deleted() -> None:
+    reserved = {"reserve\r\n": "RESERVED 12 1\r\n5\r\n"}
+    take = invoke("dequeue", key=1)
+    assert done(QUEUE, take, reserved | {"delete 12\r\n": "DELETED\r\n"}) == ("ok", 5)
+    assert done(QUEUE, take, {"reserve\r\n": "TIMED_OUT\r\n"}) == ("ok", None)
+    assert done(QUEUE, take, reserved)[0] == "info"
+    put = {"put 0 0 60 1\r\n5\r\n": "INSERTED 12\r\n"}
+    assert done(QUEUE, invoke("enqueue", 5, key=1), put) == ("ok", 5)
+
+
+def test_a_request_with_an_end_of_its_own_is_sent_as_it_is() -> None:
+    calls = {"elements": Text(send="all {key}\n", answer="{value}")}
+    assert done(calls, invoke("elements", key=1), {"all 1\n": "4 5\n"}) == ("ok", [4, 5])
+    assert done(calls, invoke("elements", key=1), {"all 1\n": "\n"}) == ("ok", [])
+
+
+@pytest.mark.parametrize(
+    ("send", "words", "sent"),
+    [
+        ("set k {size}\n{value}", {"value": "\n\xe4"}, "set k 3\r\n\n\xe4\r\n"),
+        ("add l {size}\n{holder}", {"holder": "p12", "value": None}, "add l 3\r\np12\r\n"),
+        ("cas k {size} 7\n{new}", {"value": 1, "new": 234, "size": 1}, "cas k 3 7\r\n234\r\n"),
+        ("${size}\nk{key}\n${size}\n{value}\n", {"key": 10, "value": 5}, "$3\nk10\n$1\n5\n"),
+        ("put {size} {value}\nquit", {"value": 10}, "put 2 10\r\nquit\r\n"),
+        ("put {value} {size}", {"value": 10}, "put 10 2\r\n"),
+    ],
+)
+def test_a_size_is_that_of_the_data_that_follows(send: str, words: Any, sent: str) -> None:
+    assert Text(send=send, answer="").sent(words).decode() == sent
+
+
+@pytest.mark.parametrize(
+    ("calls", "wrong"),
+    [
+        ({"write": Text(send="set {kye}", answer="OK")}, "client.text.write: {kye} is not known"),
+        ({"read": Text(send="get {key}", answer="OK")}, "client.text.read: answer: write {value}"),
+        ({"write": []}, "client.text.write: expected a request"),
+    ],
+)
+def test_a_mistake_is_named_with_its_place(calls: Any, wrong: str) -> None:
+    with pytest.raises(ValueError, match=wrong):
+        asking(Asking(text=calls))
