@@ -78,7 +78,7 @@ def _history(history: Any) -> History:
     if isinstance(history, History):
         return history
     if isinstance(history, (str, Path)):
-        from weaklink.harness.history.formats.detect import load
+        from weaklink.harness.store.history_loader import load
 
         return load(history)
     if isinstance(history, Sequence) and all(type(op) is Op for op in history):

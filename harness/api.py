@@ -15,12 +15,12 @@ from typing import Any
 from weaklink.harness.base.durations import moment
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_fixed
-from weaklink.harness.cli.execution import apart, with_rights
 from weaklink.harness.drivers.process_sim.api import Scene
 from weaklink.harness.drivers.process_sim.host import EPOCH
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_plan, simulates_own_code, system_of
+from weaklink.harness.runner.isolation import apart, with_rights
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_result import RunResult

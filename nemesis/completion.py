@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.nemesis import Action, Administer, FaultReport, Outcome, Wipe
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op
 
 NOTHING_TO_HEAL = "nothing to heal"

@@ -16,7 +16,7 @@ from weaklink.harness.contracts.nemesis import (
     View,
     Wipe,
 )
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
 from weaklink.nemesis import completion, target
 from weaklink.nemesis.process import Process, kill

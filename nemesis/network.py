@@ -21,7 +21,7 @@ from weaklink.harness.contracts.nemesis import (
     Shape,
     View,
 )
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import completion, target

@@ -25,9 +25,9 @@ from weaklink.harness.contracts.nemesis import (
     Start,
     View,
 )
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.faults.triggers import OF_PROGRAMS, moments, verb_of
 from weaklink.harness.generator import FOREVER
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import target

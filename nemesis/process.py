@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 from weaklink.harness.contracts.nemesis import Action, Kill, Pause, Resume, Start, View
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
 from weaklink.nemesis.base import Holding

@@ -17,8 +17,8 @@ from weaklink.harness.contracts.nemesis import (
     View,
     Wipe,
 )
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.faults.injection import home_of_administrator
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
 from weaklink.nemesis import completion
 from weaklink.nemesis.membership import Acting, asking

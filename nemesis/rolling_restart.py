@@ -22,7 +22,7 @@ from weaklink.harness.contracts.nemesis import (
     Terminate,
     View,
 )
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
 from weaklink.nemesis.membership import Acting

@@ -14,8 +14,8 @@ from typing import Any
 
 from weaklink.harness.base.errors import nearest
 from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLES, THAT_NODE, View
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 ALSO = {"primary": "leader", "master": "leader", "replica": "follower", "backup": "follower"}

@@ -23,9 +23,7 @@ from weaklink.harness.client.coroutine import Ask, Running, Script
 from weaklink.harness.contracts.state_machine import (
     ClientCore,
     Core,
-    Dump,
     Effect,
-    NodeId,
     Note,
     Persist,
     Send,
@@ -34,6 +32,7 @@ from weaklink.harness.contracts.state_machine import (
     dump_of,
 )
 from weaklink.harness.contracts.system import Carries, System, node_names
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, fail, ok
 
 BEAT: Nanos = 100 * MS

@@ -1,211 +1,132 @@
-"""The house rules that a reader relies on: who imports whom, and where the outside world is."""
+"""Structural rules that the import-linter contracts in pyproject.toml cannot express."""
 
 from __future__ import annotations
 
 import functools
 import re
+import tomllib
 from pathlib import Path
 
+import grimp
 import networkx as nx
 
 from tests.support.paths import ROOT
 
-ROOMS = ("harness", "checker", "workloads", "nemesis", "systems")  # the engine, as installed
-BENCH = ("bench/papers", "bench/bugs")  # weaklink.papers and weaklink.bugs, which join the rooms
-
-MAY_IMPORT = {
-    "checker": {"checker", "harness"},
-    "workloads": {"workloads", "checker", "harness"},
-    "nemesis": {"nemesis", "harness"},
-    "systems": {"systems", "harness"},
-    "harness": {"harness"},
-}
-FRONT_DOORS = {
-    "build.py",
-    "cli.py",
-    "compatibility.py",
-    "library.py",
-    "pytest_plugin.py",
-    "recording.py",
-    "run.py",
-}
-OUTSIDE = {"asyncio", "socket", "subprocess", "threading", "multiprocessing", "signal", "time"}
-IMPORT = re.compile(
-    r"^ *(?:from ([\w.]+) import (\([^)]*\)|[^#\n]*)|import ([\w., ]+))", re.MULTILINE
+PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
+FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing", "signal", "time"}
+# The only modules and packages that may use clocks, sockets, threads and processes.
+IO_BOUNDARY = (
+    "weaklink.checker.base.budget",
+    "weaklink.checker.base.jit",
+    "weaklink.checker.base.subprocesses",
+    "weaklink.checker.linearizability.dispatch.workers",
+    "weaklink.checker.linearizability.online_process",
+    "weaklink.harness.api",
+    "weaklink.harness.cli",
+    "weaklink.harness.drivers.live",
+    "weaklink.harness.drivers.process_sim",
+    "weaklink.harness.history.recorder",
+    "weaklink.harness.runner.process_pool",
+    "weaklink.harness.runner.run",
+    "weaklink.systems.external",
 )
-FILES = sorted(p for room in ROOMS for p in (ROOT / room).rglob("*.py"))
-MODULES = {
-    ".".join(("weaklink", room, *path.relative_to(folder).with_suffix("").parts)).removesuffix(
-        ".__init__"
-    ): path
-    for folder in (ROOT / name for name in (*ROOMS, *BENCH))
-    for room in (folder.name,)
-    for path in folder.rglob("*.py")
-}
 
 
 @functools.cache
-def imported(path: Path) -> set[str]:
-    """Names of all modules that a file imports, also in functions and for types, dotted names kept
-    whole; by its lines, since to parse every file takes seconds."""
-    found: set[str] = set()
-    for source, names, modules in IMPORT.findall(path.read_text()):
-        for name in re.findall(r"(?:^|[(,])\s*(\w+)", names):
-            inside = f"{source}.{name}"
-            found.add(inside if inside in MODULES else source)
-        found.update(modules.split(", ") if modules else ())
-    return found
+def import_graph() -> grimp.ImportGraph:
+    return grimp.build_graph("weaklink", include_external_packages=True, cache_dir=None)
 
 
-def room_of(name: str) -> str:
-    """The room of a module of ours, such as "checker"; "" for others."""
-    package, _, inside = name.partition(".")
-    return inside.partition(".")[0] if package == "weaklink" else ""
+def engine_modules() -> list[str]:
+    graph = import_graph()
+    packages = [f"weaklink.{package}" for package in PACKAGES]
+    return sorted({*packages, *(m for name in packages for m in graph.find_descendants(name))})
 
 
-def is_edge(path: Path) -> bool:
-    """Files that may touch the world: the live driver, the simulated world around real processes,
-    the runner, the command line, and of the checker the one that knows a check's limits and those
-    that start its processes."""
-    relative = path.relative_to(ROOT)
-    if relative.parts[0] == "checker" and relative.name in (
-        "budget.py",
-        "compiled.py",
-        "processes.py",
-        "workers.py",
-        "watcher.py",
-    ):
-        return True
-    if relative.parts[:2] in (
-        ("harness", "live"),
-        ("harness", "world"),
-        ("harness", "commands"),
-    ):
-        return True
-    name = relative.name
-    return relative.parts[0] == "harness" and (
-        name in FRONT_DOORS or name.startswith("cli") or name == "progress.py"
+def is_within(module: str, *packages: str) -> bool:
+    return any(f"{module}.".startswith(f"{package}.") for package in packages)
+
+
+def test_harness_has_at_most_five_loose_modules() -> None:
+    assert len([*(ROOT / "harness").glob("*.py")]) <= 5
+
+
+def test_every_harness_package_belongs_to_a_layer() -> None:
+    config = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    layers = config["tool"]["importlinter"]["contracts"][0]["layers"]
+    listed = {name for layer in layers for name in layer.split(" | ")}
+    assert import_graph().find_children("weaklink.harness") <= listed
+
+
+def test_no_import_cycles_between_modules() -> None:
+    modules = set(engine_modules())
+    graph = nx.DiGraph(
+        (module, imported)
+        for module in modules
+        for imported in import_graph().find_modules_directly_imported_by(module) & modules
     )
+    assert [cycle for cycle in nx.strongly_connected_components(graph) if len(cycle) > 1] == []
 
 
-def test_rooms_import_only_what_they_may() -> None:
-    for path in FILES:
-        parts = path.relative_to(ROOT).parts
-        if parts[0] == "harness" and parts[1] in (*FRONT_DOORS, "commands"):
-            continue
-        ours = {room_of(name) for name in imported(path)} - {""}
-        assert ours <= MAY_IMPORT[parts[0]], path
-
-
-def test_imports_name_their_module_in_full() -> None:
-    """The other rules would not see a relative import."""
-    assert [p for p in FILES if any(name.startswith(".") for name in imported(p))] == []
-
-
-JUDGE = """
-    fewest spans budget processes model calls violation models compiled
-    encode search exact decide explain online watcher linearizable first_value check
-    staleness promises revisions run recipes workloads transactions zookeeper etcd
-""".split()  # the files and folders of checker/: each imports only those before it
-
-
-def test_imports_in_the_checker_go_one_way() -> None:
-    for name, path in MODULES.items():
-        if name.startswith("weaklink.checker."):
-            allowed = JUDGE[: JUDGE.index(name.split(".")[2]) + 1]
-            for other in imported(path):
-                if other.startswith("weaklink.checker."):
-                    assert other.split(".")[2] in allowed, f"{path} imports {other}"
-
-
-def test_one_file_knows_numba_and_only_its_public_names() -> None:
-    known = {
-        (path.name, name) for path in FILES for name in imported(path) if name.startswith("numba")
+def test_io_modules_are_imported_only_at_the_boundary() -> None:
+    offenders = {
+        module: used
+        for module in engine_modules()
+        if not is_within(module, *IO_BOUNDARY)
+        and (used := import_graph().find_modules_directly_imported_by(module) & IO_MODULES)
     }
-    assert known == {("compiled.py", "numba"), ("compiled.py", "numba.extending")}
+    assert offenders == {}
+
+
+def test_one_module_uses_numba_and_only_its_public_names() -> None:
+    assert import_graph().find_modules_that_directly_import("numba") == {
+        "weaklink.checker.base.jit"
+    }
     used = set(re.findall(r"\bnumba\.(\w+)", (ROOT / "checker/base/jit.py").read_text()))
     assert used <= {"__version__", "config", "extending", "int64", "njit", "typeof"}
 
 
-def test_no_module_imports_itself_by_way_of_others() -> None:
-    graph = nx.DiGraph(
-        (name, other)
-        for name, path in MODULES.items()
-        for other in imported(path) & MODULES.keys()
-        if other != name  # which only an example in its docstring does
-    )
-    cycles = []
-    for names in nx.strongly_connected_components(graph):
-        if len(names) > 1:
-            knot = graph.subgraph(names)
-            around = min((nx.shortest_path(knot, b, a) for a, b in knot.edges), key=len)
-            cycles.append(" -> ".join([*around, around[0]]))
-    assert not cycles, "\n".join(cycles)
+def test_systems_import_only_the_systems_they_are_built_on() -> None:
+    # ZooKeeper replicates its tree with Raft, and CRAQ elects its managers through ZooKeeper.
+    allowed = {
+        "weaklink.systems.zookeeper": "weaklink.systems.raft",
+        "weaklink.systems.craq.system": "weaklink.systems.zookeeper",
+        "weaklink.systems.craq.coordination": "weaklink.systems.zookeeper",
+    }
+    systems = import_graph().find_descendants("weaklink.systems")
+    for module in systems:
+        own = ".".join(module.split(".")[:3])
+        below = [base for user, base in allowed.items() if is_within(module, user)]
+        for imported in import_graph().find_modules_directly_imported_by(module) & systems:
+            assert is_within(imported, own, *below), f"{module} imports {imported}"
 
 
-def test_clock_socket_thread_and_process_are_at_the_edge() -> None:
-    for path in FILES:
-        if not is_edge(path) and path.relative_to(ROOT).parts[:2] != ("systems", "external"):
-            assert not {name.split(".")[0] for name in imported(path)} & OUTSIDE, path
+def test_terminal_output_goes_through_one_module() -> None:
+    """That module strips control characters from untrusted text."""
+    assert {path.name for path in FILES if "typer.echo(" in path.read_text()} == {"terminal.py"}
 
 
-def test_what_is_said_goes_through_one_place() -> None:
-    speakers = {path.name for path in FILES if "typer.echo(" in path.read_text()}
-    assert speakers == {"terminal.py"}  # which shows what a terminal would obey
-
-
-def test_simulator_and_live_driver_never_meet() -> None:
-    sim = {n for p in (ROOT / "harness/drivers/sim").rglob("*.py") for n in imported(p)}
-    live = {n for p in (ROOT / "harness/drivers/live").rglob("*.py") for n in imported(p)}
-    assert not any(n.startswith("weaklink.harness.drivers.live") for n in sim)
-    assert not any(n.startswith("weaklink.harness.drivers.sim") for n in live)
-
-
-STANDS_ON = {
-    "zookeeper": ("raft", None),  # the ZooKeeper-like service stands on the Raft log, all of it
-    # CRAQ's managers are elected through that service: one file builds its servers, one is their
-    # client (issue 4); replicas and managers themselves know nothing of it
-    "craq": ("zookeeper", {"system.py", "coordination.py"}),
-}
-
-
-def test_systems_know_nothing_of_one_another_but_of_what_they_stand_on() -> None:
-    for path in (ROOT / "systems").rglob("*.py"):
-        parts = path.relative_to(ROOT).parts
-        if len(parts) < 3:
-            continue
-        below, files = STANDS_ON.get(parts[1], (parts[1], None))
-        for name in imported(path):
-            other = name.split(".")[2:]
-            if room_of(name) == "systems" and other and other[0] != parts[1]:
-                assert other[0] == below, f"{path} imports {name}"
-                assert files is None or path.name in files, f"{path} imports {name}"
-
-
-def test_what_the_python_of_conda_lacks_is_not_relied_on() -> None:
-    lacking = re.compile(r"\b(?:os|signal)\.(pidfd_\w+|memfd_create|copy_file_range)\b")
+def test_functions_missing_from_conda_python_are_guarded() -> None:
+    missing = re.compile(r"\b(?:os|signal)\.(pidfd_\w+|memfd_create|copy_file_range)\b")
     for path in FILES:
         text = path.read_text()
-        for name in lacking.findall(text):
-            assert f'hasattr(os, "{name}")' in text, (
-                f"{path}: see harness/drivers/live/hosts/libc.py"
-            )
+        for name in missing.findall(text):
+            assert f'hasattr(os, "{name}")' in text, f"{path}: see drivers/live/hosts/libc.py"
 
 
-def test_every_module_says_what_it_is() -> None:
-    assert [p for p in FILES if p.stat().st_size and not p.read_text().startswith('"""')] == []
+def test_every_module_has_a_docstring() -> None:
+    assert [path for path in FILES if not path.read_text().startswith('"""')] == []
 
 
-def test_helpers_that_tests_import_by_their_bare_names_have_names_of_their_own() -> None:
-    places = [
-        conftest.parent
-        for conftest in (ROOT / "tests").rglob("conftest.py")
-        if "sys.path.insert" in conftest.read_text()
-    ]
-    names = [
-        path.stem
-        for place in places
-        for path in place.glob("*.py")
-        if path.stem != "conftest" and not path.stem.startswith("test_")
-    ]
-    assert places and len(names) == len(set(names)), sorted(names)
+def test_wheel_and_editable_install_have_the_same_packages() -> None:
+    build = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
+    in_wheel = build["targets"]["wheel"]["sources"]
+    del in_wheel["src/weaklink"]
+    linked = {
+        str(link.resolve().relative_to(ROOT)): f"weaklink/{link.name}"
+        for link in (ROOT / "src/weaklink").iterdir()
+        if link.is_symlink() and Path("bench") not in link.resolve().relative_to(ROOT).parents
+    }
+    assert linked == in_wheel
+    assert set(in_wheel) <= set(build["only-include"])

@@ -54,7 +54,7 @@ NEVER = {  # what no test can run, and why
     r"ssh://|^ssh": "its hosts do not exist; tests/integration/live/test_ssh_runs.py makes some",
     r"tcp://|^dask": "its cluster does not exist; tests/integration/cli/test_dask.py makes one",
     r"^\.venv/bin/pytest|bench/": "it is a test or a measurement itself",
-    r"orders\.yaml": "it needs the steps before it; tests/integration/process_sim/test_debugging.py takes them all",
+    r"orders\.yaml": "it needs the steps before it; test_debugging.py runs them all",
     r"latest/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
     r"journal": "it needs Go and a module; tests/integration/live/test_said.py builds and runs it",
     r"--debug": "somebody has to type; tests/integration/process_sim/test_debugging.py does",

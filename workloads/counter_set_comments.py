@@ -19,8 +19,8 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.composite_ops import Do, Running
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload, reads_of_every_key
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN

@@ -16,7 +16,6 @@ from msgspec import convert, to_builtins
 
 from weaklink.checker.etcd.replay import Etcd
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.formats import etcd
 from weaklink.harness.history.formats.etcd import (
@@ -29,6 +28,7 @@ from weaklink.harness.history.formats.etcd import (
     Txn,
     Value,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening

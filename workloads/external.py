@@ -18,8 +18,8 @@ from weaklink.checker.workloads.queues import TotalQueue
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.composite_ops import Do, Running, Sleep
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads import counter_set_comments, queue_kafka, register, snapshot_isolation

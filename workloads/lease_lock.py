@@ -19,8 +19,8 @@ from weaklink.checker.zookeeper_recipes.lock import Lock
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos, duration
 from weaklink.harness.client.composite_ops import Do, Running, Sleep
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening

@@ -33,8 +33,9 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.client.composite_ops import Do, Recipe, Running, Step
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Client as Registers, Listening, Mix

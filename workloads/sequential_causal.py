@@ -14,8 +14,9 @@ from weaklink.checker.workloads.isolation_anomalies import Causal, Sequential
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.composite_ops import Do, Running
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, info, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from weaklink.checker.run.lost_writes import Lost
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN

@@ -11,8 +11,8 @@ from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.register import Register
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan import option_parsers
 

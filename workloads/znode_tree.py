@@ -17,8 +17,8 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening

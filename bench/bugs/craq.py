@@ -17,8 +17,9 @@ from weaklink.bugs import craq_parts
 from weaklink.bugs.plant import INSIDE, Make, bug, harmless, node, slow
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
 from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.chain import Link

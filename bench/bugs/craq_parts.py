@@ -9,7 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.harness.contracts.state_machine import Effect, Persist, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.cluster_config import Config, Move, slot_of
 from weaklink.systems.craq.coordination import ElectedManager

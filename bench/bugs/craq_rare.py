@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from weaklink.bugs.craq import manager
 from weaklink.bugs.plant import node, rare
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId
+from weaklink.harness.contracts.state_machine import Effect
 from weaklink.harness.contracts.workload import Variant
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.cluster_config import Layout
 from weaklink.systems.craq.manager import Manager

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from weaklink.bugs.plant import INSIDE, Make, bug, harmless, slow
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist
+from weaklink.harness.contracts.state_machine import Effect, Persist
 from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import Append, Ask, Ballot, Entry, Image
 from weaklink.systems.raft.raft import (
     FIRST,

@@ -14,8 +14,9 @@ from weaklink.bugs.plant import INSIDE, machine, node, rare
 from weaklink.bugs.raft import planted
 from weaklink.bugs.raft_store import leasing
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import NodeId, Record
+from weaklink.harness.contracts.state_machine import Record
 from weaklink.harness.contracts.workload import Variant
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import (
     Appended,
     Entry,

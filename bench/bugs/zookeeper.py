@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from weaklink.bugs.plant import Make, bug, harmless, machine, node
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import Entry
 from weaklink.systems.zookeeper.client import Link
 from weaklink.systems.zookeeper.message import (

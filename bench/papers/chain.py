@@ -8,7 +8,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import INVALID
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.papers.lab import (
     COUNT,
     LECTURE,

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.papers import plot
 from weaklink.papers.lab import (
     FIGURE,

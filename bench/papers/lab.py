@@ -21,10 +21,10 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import INVALID, VALID
 from weaklink.harness.contracts.driver import Ending
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, OK, Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build

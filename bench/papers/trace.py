@@ -13,8 +13,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import ClientCore, Core, Dump, Effect, NodeId, Send
+from weaklink.harness.contracts.state_machine import ClientCore, Core, Effect, Send
 from weaklink.harness.contracts.system import Invariants, System
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op
 
 

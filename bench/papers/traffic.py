@@ -10,7 +10,7 @@ from itertools import pairwise
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.papers.lab import Lab, Run
 from weaklink.papers.trace import Passed
 

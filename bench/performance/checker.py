@@ -116,8 +116,8 @@ def _heading() -> str:
     ).stdout.strip()  # fmt: skip
     return f"""# How fast the checker decides
 
-`python -m bench.performance.checker --table docs/why/speed.md` made this page from a larger table, which it
-prints. [How histories are judged](algorithms.md) explains the algorithms.
+`python -m bench.performance.checker --table docs/why/speed.md` made this page from a larger
+table, which it prints. [How histories are judged](algorithms.md) explains the algorithms.
 
 - Measured at {commit}, {datetime.now(UTC):%Y-%m-%d}
 - {os.cpu_count()} cores ({platform.machine()}), Python {platform.python_version()}

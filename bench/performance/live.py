@@ -18,9 +18,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.driver import Setup, SystemSpec
+from weaklink.harness.contracts.driver import Command, Invoke, Setup, Stop, SystemSpec
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.generator.interpreter import Command, Invoke, Stop
 from weaklink.harness.history.history import encode
 from weaklink.harness.history.op import INFO, OK, Op, invoke
 from weaklink.harness.runner import build

@@ -12,10 +12,11 @@ from typing import Any
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Setup, SystemSpec
-from weaklink.harness.contracts.state_machine import Dump, Effect, Send
+from weaklink.harness.contracts.driver import Command, Setup, Stop, SystemSpec, Wake
+from weaklink.harness.contracts.state_machine import Effect, Send
 from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.generator.interpreter import Command, Interpreter, Stop, Wake
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.harness.runner import build
 from weaklink.harness.testing.echo import Number

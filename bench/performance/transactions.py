@@ -20,9 +20,9 @@ from tests.support.fakes.transactional_database import Profile
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.transactions import Transactions
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import encode
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.history_loader import load
 
 CASES = (
     (

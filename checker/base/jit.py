@@ -199,7 +199,7 @@ def _folder(kernel: Kernel) -> Path | None:
 def _root() -> Path | None:
     """The first place that we can write to and nobody else can, since what is kept there is run:
     in NUMBA_CACHE_DIR, beside the sources, or in the user's cache. None if there is none."""
-    from weaklink.harness.drivers.live.hosts.bootstrap import is_private
+    from weaklink.harness.base.permissions import is_private
 
     user = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     given = os.environ.get("NUMBA_CACHE_DIR", "")

@@ -10,9 +10,10 @@ from msgspec import UNSET
 from weaklink.checker.base.op_queries import grouped
 from weaklink.checker.base.violation import Rule, Violation, result_of
 from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
-from weaklink.harness.contracts.state_machine import Dump, NodeId, alike
+from weaklink.harness.contracts.state_machine import alike
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import Dump, NodeId
 
 ABSENT = object()
 

@@ -10,8 +10,8 @@ from weaklink.checker.base.intervals import Span, union
 from weaklink.checker.run.recovery import READS
 from weaklink.harness.analysis.fault_intervals import Minority, intervals, minorities
 from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Checker, Result
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Require
 
 

@@ -10,8 +10,8 @@ from weaklink.checker.base.op_queries import grouped
 from weaklink.checker.base.violation import Rule, Violation
 from weaklink.harness.analysis.fault_intervals import events, intervals
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK
 
 ENOUGH = 5  # operations in vain, before it is said that something does not work

@@ -16,10 +16,10 @@ from weaklink.checker.base.intervals import runs
 from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, SHAPES, fits, is_same
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import INVOKE, Op, code_of
 
 INDEX = 0xFFFFFFFF  # the part of a zxid that is the entry's place in the log

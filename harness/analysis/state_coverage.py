@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Mapping
 
 from weaklink.harness.analysis.fault_intervals import role_of
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS
 
 NOBODY = "nobody"  # has said what it is, or all are dead

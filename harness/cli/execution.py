@@ -13,22 +13,19 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import HistoryError, UserError, WeaklinkError, WorldError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN
+from weaklink.harness.base.install_hints import pip
 from weaklink.harness.cli.terminal import one_line, write_traceback
-from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import system_name
-from weaklink.harness.runner.host_capabilities import pip
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_directory import load_history, load_run, open_run, save_early
 from weaklink.harness.store.run_result import RunResult, unfinished
 from weaklink.harness.store.signature import reason
-from weaklink.systems import REGISTRY
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -73,31 +70,6 @@ class Hands(Struct, frozen=True):
 
 
 HERE = Hands()  # all of the work
-
-
-def patience(plan: Plan) -> float:
-    """Seconds after which nobody waits for a run any more."""
-    return 300 + 5 * (plan.time_limit + plan.recovery) / SECOND
-
-
-def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:
-    """`do(plan)`; in a process of its own, where only such a one may make the networks that the
-    plan's nodes are to have. Raises what it raises, and WorldError where that process ends."""
-    is_bundled = plan.system.name in REGISTRY
-    is_here = plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
-    is_at_hand = plan.system.name.startswith("__main__:")  # which another process cannot import
-    if plan.driver != "live" or not is_here or is_at_hand or not unshare.may_take_rights():
-        return do(plan)
-    return apart(do, plan)
-
-
-def apart(do: Callable[[Plan], R], plan: Plan) -> R:
-    """`do(plan)` in a process of its own. Raises what it raises, and WorldError where that process
-    ends."""
-    ((_, _, came),) = carry_out(do, [plan], 1, patience)
-    if isinstance(came, WorldError):
-        raise came
-    return came
 
 
 def attempt(

@@ -16,8 +16,9 @@ import msgspec
 import typer
 
 from weaklink.harness.base.errors import UserError, raised_at, shortened
+from weaklink.harness.base.file_names import LOG
 from weaklink.harness.history.formatting import visible
-from weaklink.harness.store.run_directory import LOG, ask_inside
+from weaklink.harness.store.run_directory import ask_inside
 
 HISTORY_LENGTH = 1000
 

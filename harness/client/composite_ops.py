@@ -37,10 +37,10 @@ from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
-    NodeId,
     Observe,
     SetTimer,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, WATCH, Op, info
 
 TIMER = "recipe"  # the recipe's own timer; the inner client's keep their names

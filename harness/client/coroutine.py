@@ -30,11 +30,11 @@ from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
-    NodeId,
     Note,
     Send,
     SetTimer,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
 TIMER = "script"  # the only timer a script uses

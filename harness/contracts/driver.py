@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from msgspec import Struct
 
@@ -13,12 +13,37 @@ from weaklink.harness.base.errors import WorldError
 from weaklink.harness.contracts.nemesis import Nemesis, View
 from weaklink.harness.contracts.properties import Promise
 from weaklink.harness.contracts.service_time import Costs
-from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.op import Op
 
-if TYPE_CHECKING:
-    from weaklink.harness.generator.interpreter import Command
-    from weaklink.harness.history.op import Op
+
+class Invoke(Struct, frozen=True, gc=False):
+    """Give this invocation to the client of `op.process`. The client is made when its process is
+    first seen; `thread` (0 to concurrency - 1) is the worker it runs on, and its home is node
+    `thread mod n`."""
+
+    thread: int
+    op: Op
+
+
+class Inject(Struct, frozen=True, gc=False):
+    """Carry out this nemesis op, then report its completion."""
+
+    op: Op
+
+
+class Wake(Struct, frozen=True, gc=False):
+    """Call `woken` at this time (ns since the run's start). Replaces any earlier Wake."""
+
+    at: Nanos
+
+
+class Stop(Struct, frozen=True, gc=False):
+    """Nothing is left to do and nothing is open: the run is over."""
+
+
+Command = Invoke | Inject | Wake | Stop
 
 
 class Steps(Protocol):

@@ -32,12 +32,12 @@ from weaklink.harness.contracts.state_machine import (
     Core,
     Effect,
     Message,
-    NodeId,
     Observe,
     Send,
     SetTimer,
 )
 from weaklink.harness.contracts.system import System, everyone, plain
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
 LIMIT = "limit"  # the only timer of a caller

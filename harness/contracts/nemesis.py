@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 CUT, DELAY, LOSS, DUPLICATE, REORDER = "cut", "delay", "loss", "duplicate", "reorder"

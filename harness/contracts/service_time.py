@@ -10,9 +10,10 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import nearest
-from weaklink.harness.contracts.state_machine import Message, NodeId
+from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.contracts.system import Carries, System, everyone, types_in
 from weaklink.harness.history.formatting import few
+from weaklink.harness.history.node_state import NodeId
 
 SAID = 12  # kinds that are named where one was not known
 

@@ -13,9 +13,9 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op
 
-NodeId = str
 Message = Any  # a msgspec Struct of the system's tagged union `System.message`; never mutated
 Record = Any  # a msgspec Struct of the system's tagged union `System.record`; never mutated
 
@@ -88,17 +88,6 @@ class Note(Struct, frozen=True, gc=False):
 
 
 Effect = Send | Persist | Snapshot | Compact | SetTimer | CancelTimer | Complete | Observe | Note
-
-
-class Dump(Struct, frozen=True):
-    """What a node holds at the end of a run: its committed log (JSON-able entries, oldest first),
-    its state (JSON-able), and `digest`, equal on two nodes exactly if their states are. Nodes hold
-    replicas of one thing where their `group` is the same; others are not compared."""
-
-    log: list[Any]
-    state: Any
-    digest: str
-    group: str = ""
 
 
 class Core(Protocol):

@@ -15,8 +15,8 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System, plain
+from weaklink.harness.history.node_state import NodeId
 
 Body = dict[str, Any]
 

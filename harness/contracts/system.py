@@ -11,7 +11,8 @@ from typing import Any, Protocol, TypeVar, Union, get_args, get_origin
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Core
+from weaklink.harness.history.node_state import NodeId
 
 Factory = TypeVar("Factory", bound=Callable[..., Any])
 MOST = 1_000  # nodes, or managers, of a cluster

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
     from weaklink.harness.contracts.checker import Checker

@@ -51,8 +51,8 @@ from weaklink.harness.contracts.nemesis import (
     View,
     Wipe,
 )
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.faults.triggers import ADDED, REMOVED, Awaited
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NO_TERM, OK, Op, seen
 
 T_co = TypeVar("T_co", covariant=True)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.nemesis import Cut, Link, Shape
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 
 HELD_BACK = 2 * MS  # a reordered message comes up to this much later, over and above its delay
 

@@ -15,16 +15,10 @@ from typing import Any
 
 from weaklink.harness.base.errors import nearest, shortened
 from weaklink.harness.contracts.external_system import foreign
-from weaklink.harness.contracts.state_machine import (
-    Compact,
-    Effect,
-    NodeId,
-    Persist,
-    Send,
-    Snapshot,
-)
+from weaklink.harness.contracts.state_machine import Compact, Effect, Persist, Send, Snapshot
 from weaklink.harness.contracts.stdio_node import speaks
 from weaklink.harness.contracts.system import System, types_in
+from weaklink.harness.history.node_state import NodeId
 
 SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"  # a type of message or record
 LOGS, CREATES, WRITES = "logs", "creates", "writes"  # a regular expression, or a glob of files

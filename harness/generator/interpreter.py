@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from msgspec import Struct
-
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.driver import Command, Inject, Invoke, Stop, Wake
 from weaklink.harness.generator.base import (
     FOREVER,
     LOG,
@@ -21,34 +20,6 @@ from weaklink.harness.history.op import FAIL, INFO, NEMESIS, NODE_LINES, OK, Op,
 
 _CLIENT_ENDS = (OK, FAIL, INFO)
 _NEMESIS_ENDS = (INFO,)
-
-
-class Invoke(Struct, frozen=True, gc=False):
-    """Give this invocation to the client of `op.process`. The client is made when its process is
-    first seen; `thread` (0 to concurrency - 1) is the worker it runs on, and its home is node
-    `thread mod n`."""
-
-    thread: int
-    op: Op
-
-
-class Inject(Struct, frozen=True, gc=False):
-    """Carry out this nemesis op, then report its completion."""
-
-    op: Op
-
-
-class Wake(Struct, frozen=True, gc=False):
-    """Call `woken` at this time (ns since the run's start). Replaces any earlier Wake."""
-
-    at: Nanos
-
-
-class Stop(Struct, frozen=True, gc=False):
-    """Nothing is left to do and nothing is open: the run is over."""
-
-
-Command = Invoke | Inject | Wake | Stop
 
 
 class Interpreter:

@@ -13,7 +13,6 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.generator.base import (
     Context,
     Generator,
@@ -24,6 +23,7 @@ from weaklink.harness.generator.base import (
     lift,
     mask_of,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op
 
 # If no write is answered, the last writer begins after about this time, however many there are.

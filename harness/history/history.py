@@ -19,7 +19,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.state_machine import Dump, NodeId
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import (
     FAIL,
     INFO,

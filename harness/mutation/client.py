@@ -17,7 +17,8 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.nemesis import Nemesis
-from weaklink.harness.contracts.state_machine import ClientCore, Complete, Effect, Message, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Complete, Effect, Message
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.mutation.op_semantics import ASKS
 from weaklink.harness.plan.schema import Plan

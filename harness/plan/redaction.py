@@ -17,10 +17,10 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.errors import CUT
+from weaklink.harness.base.file_names import LOG
 from weaklink.harness.history.op import ASSERTION, LOGGED, NEMESIS, Op
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import values_in
-from weaklink.harness.store.run_directory import LOG
 
 T = TypeVar("T")
 

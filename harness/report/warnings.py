@@ -11,9 +11,9 @@ from weaklink.harness.analysis.fault_intervals import intervals, minorities
 from weaklink.harness.base.durations import SECOND, show
 from weaklink.harness.base.errors import WeaklinkError, shortened
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Result
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, Variant
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import Judged

@@ -29,7 +29,7 @@ from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.op_templates import operations
 from weaklink.harness.contracts.properties import PYTHON, Promise, promises
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.stdio_node import speaks
 from weaklink.harness.contracts.system import (
     System,
@@ -41,6 +41,7 @@ from weaklink.harness.contracts.system import (
 )
 from weaklink.harness.contracts.workload import Variant, Workload
 from weaklink.harness.faults.triggers import moments
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.mutation.client import Believer, Lie
 from weaklink.harness.mutation.op_semantics import ASKS, asking, asks
 from weaklink.harness.plan.schema import (

@@ -3,11 +3,11 @@ the others, and how to get what is missing. harness.drivers.live.hosts.probe mak
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 from msgspec import Struct
+
+from weaklink.harness.base.install_hints import NETEM_CURE, apt, pip
 
 Findings = Mapping[str, Sequence[str]]  # by name: "yes" or "no", and what was seen
 
@@ -43,24 +43,11 @@ class Row(Struct, frozen=True):
     less: str = ""
 
 
-def apt(*packages: str) -> str:
-    """The command that installs these packages on Debian and its relatives."""
-    return f"apt-get install {' '.join(packages)}"
-
-
-def pip(library: str) -> str:
-    """How a library is installed for the Python that this is, whichever `pip` a shell finds."""
-    python, here = Path(sys.executable).absolute(), Path.cwd()
-    shown = python.relative_to(here) if python.is_relative_to(here) else python
-    return f"{shown} -m pip install {library}"
-
-
 ROOT = Need("root", "log in as root")
 ALLOWED = "docs/reference/network.md says what allows it, also without root"
 LAZYFS = "https://github.com/dsrhaslab/lazyfs; name its program in LAZYFS, or put it on the path"
 IP = Need("ip", apt("iproute2"))
 NFT = Need("nft", apt("nftables"))
-NETEM_CURE = "a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2"
 WORLDS, FAULTS, DATABASES = "Where plans run", "What can go wrong there", "Real databases"
 
 ABILITIES = (

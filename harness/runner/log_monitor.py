@@ -17,10 +17,9 @@ from msgspec.structs import asdict
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError, shortened
-from weaklink.harness.contracts.driver import Steps
-from weaklink.harness.contracts.state_machine import NodeId
-from weaklink.harness.generator.interpreter import Command
+from weaklink.harness.contracts.driver import Command, Steps
 from weaklink.harness.history.assertions import FILES, Assertion, assertion_in
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION, LOGGED, Op, seen
 from weaklink.harness.plan.schema import Logs
 from weaklink.harness.store.node_logs import LOG, Growth, LogLine, log_of

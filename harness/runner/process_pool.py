@@ -17,8 +17,8 @@ from typing import Any, Generic, NoReturn, TypeVar
 
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.cli.terminal import say
 from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.history.formatting import visible
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -169,6 +169,6 @@ def serve(do: Callable[[Any], Any], pipe: Any, idle: float | None = None) -> Non
             pipe.send(answer)
     except KeyboardInterrupt as stopped:
         for note in getattr(stopped, "__notes__", ()):  # what is kept
-            say(note, err=True)
+            sys.stderr.write(f"{visible(note)}\n")
     except (EOFError, BrokenPipeError):
         return

@@ -7,8 +7,8 @@ from typing import Any, Protocol
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import Op
 
 CONNECT = "connect"  # the operation by which a client goes to the node that is its value

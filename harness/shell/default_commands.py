@@ -10,9 +10,9 @@ from msgspec import UNSET, json
 
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts.external_system import value_of
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import cut
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.shell.command_set import Request, Touch, Usage
 

@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.shell.command_set import Dialect, Request, Usage
 
 USAGES = (

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import View
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.history.formatting import cut
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.shell.command_set import Dialect
 

@@ -26,7 +26,6 @@ from weaklink.harness.contracts.state_machine import (
     Compact,
     Complete,
     Effect,
-    NodeId,
     Note,
     Observe,
     Persist,
@@ -35,6 +34,7 @@ from weaklink.harness.contracts.state_machine import (
 )
 from weaklink.harness.history.formatting import request, say, several
 from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.run_directory import decoded
 

@@ -18,8 +18,8 @@ from msgspec import Struct, json
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.stdio_node import Envelope
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import UNREADABLE
 from weaklink.harness.store.run_directory import contents
 

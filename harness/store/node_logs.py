@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.store.run_directory import ask_inside, contents, decoded, write_whole
 
 LOG = "node.log"  # in a node's folder

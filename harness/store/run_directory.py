@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.base.errors import HistoryError, UserError
-from weaklink.harness.contracts.state_machine import Dump, NodeId
+from weaklink.harness.base.file_names import DISK_DIRECTORIES, LOG
 from weaklink.harness.history.history import History, dump_jsonl, encode, load_jsonl, unreadable
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import UNREADABLE, Op
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
@@ -32,7 +33,6 @@ PLAN = "plan.yaml"
 SHRUNK = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
 BRIEF = "brief.md"  # of a failure; also .json and .html
 CHOICES = "choices.json"  # of a simulated world's schedule
-LOG = "weaklink.log"
 
 # Bytes of a run's file that are read at most: decoded, they may take twenty times as much memory.
 LARGEST = {RESULTS: 1 << 26, HISTORY: 1 << 31}
@@ -151,9 +151,7 @@ class RunFolder:
         """Take away what programs had on their disks: hundreds of megabytes with some databases."""
         import shutil
 
-        from weaklink.harness.drivers.live.disks.fuse import PARTS
-
-        for part in PARTS:
+        for part in DISK_DIRECTORIES:
             for data in self.path.glob(f"*/{part}"):
                 shutil.rmtree(data, ignore_errors=True)
 

@@ -38,9 +38,7 @@ from weaklink.harness.contracts.state_machine import (
     Compact,
     Complete,
     Core,
-    Dump,
     Effect,
-    NodeId,
     Note,
     Observe,
     Persist,
@@ -50,6 +48,7 @@ from weaklink.harness.contracts.state_machine import (
     dump_of,
 )
 from weaklink.harness.contracts.system import Carries, for_plans, node_names
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, info, ok, seen
 
 

@@ -23,11 +23,20 @@ from typing import Any
 from msgspec import UNSET, Struct, structs
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import Driver, Ending, Setup, SystemSpec
+from weaklink.harness.contracts.driver import (
+    Command,
+    Driver,
+    Ending,
+    Inject,
+    Invoke,
+    Setup,
+    Stop,
+    SystemSpec,
+    Wake,
+)
 from weaklink.harness.contracts.nemesis import Action, Outcome, View
 from weaklink.harness.contracts.service_time import NO_COSTS, Costs
 from weaklink.harness.contracts.system import System
-from weaklink.harness.generator.interpreter import Command, Inject, Invoke, Stop, Wake
 from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
 
 

@@ -93,7 +93,6 @@ if TYPE_CHECKING:
     )
     from weaklink.harness.contracts.system import System as System, for_plans as for_plans
     from weaklink.harness.contracts.workload import Workload as Workload
-    from weaklink.harness.history.formats.detect import load as load
     from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
     from weaklink.harness.history.op import (
         Op as Op,
@@ -103,23 +102,24 @@ if TYPE_CHECKING:
         ok as ok,
     )
     from weaklink.harness.history.recorder import Recording as Recording
+    from weaklink.harness.store.history_loader import load as load
 
 _HOMES = {
-    "checker.check": "check",
-    "checker.linearizable": "Linearizable",
-    "checker.model": "OBSERVER UNKNOWN UPDATE Model",
+    "checker.api": "check",
+    "checker.linearizability.checker": "Linearizable",
+    "checker.models.base": "OBSERVER UNKNOWN UPDATE Model",
     "checker.models": "MODELS",
     "checker.models.kv": "Kv KvAppend MultiKv MultiRegister",
     "checker.models.lock": "FencedLock LeasedLock Mutex OwnerMutex ReentrantMutex Semaphore",
-    "checker.models.number": "Counter UniqueIds",
-    "checker.models.queue": "AppendList FifoQueue PriorityQueue Set Stack",
+    "checker.models.counter": "Counter UniqueIds",
+    "checker.models.collections": "AppendList FifoQueue PriorityQueue Set Stack",
     "checker.models.register": "CasRegister Register VersionedRegister",
     "checker.run.availability": "Availability",
     "checker.run.convergence": "Convergence",
-    "checker.run.evidence": "Required",
+    "checker.run.min_coverage": "Required",
     "checker.run.faults": "Faults",
     "checker.run.stats": "Stats",
-    "checker.staleness": "BoundedStaleness",
+    "checker.bounded_staleness": "BoundedStaleness",
     "checker.transactions": "Transactions",
     "checker.zookeeper": "ZooKeeperGuarantee",
     "harness.base.durations": "SECOND duration",
@@ -134,7 +134,7 @@ _HOMES = {
     "harness.history.history": "History dump_jsonl",
     "harness.api": "run world",
     "harness.history.op": "Op fail info invoke ok",
-    "harness.history.formats.detect": "load",
+    "harness.store.history_loader": "load",
     "harness.history.recorder": "Recording",
     "harness.client.coroutine": "Ask Script Sleep",
 }

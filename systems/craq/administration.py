@@ -20,7 +20,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.client.coroutine import Ask, Reply, Script, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, Effect, Message, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Effect, Message
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.cluster_config import SLOTS, Layout, Move
 from weaklink.systems.craq.message import Administer, Administered

@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.harness.contracts.state_machine import Effect, Persist, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain import Replica
 from weaklink.systems.craq.message import Copied, Copy, Entry, Hello, Sync, Truncated
 from weaklink.systems.craq.read_path import Reading

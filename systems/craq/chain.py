@@ -16,7 +16,8 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.harness.contracts.state_machine import Effect, Persist, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import NOWHERE, Layout, Place, Times
 from weaklink.systems.craq.message import Ack, Appended, Entry, Reply, Request, Stage, Update, Write
 from weaklink.systems.craq.operation import TXN, Outcome, changed, transacted

@@ -19,7 +19,7 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 
 SLOTS = 64
 NOWHERE = -1  # the number of no chain

@@ -27,11 +27,11 @@ from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
-    NodeId,
     Observe,
     Send,
     SetTimer,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.systems.craq.cluster_config import Layout, Times
 from weaklink.systems.craq.manager import TICK, Manager

@@ -11,7 +11,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import InvariantViolated
-from weaklink.harness.contracts.state_machine import Core, NodeId
+from weaklink.harness.contracts.state_machine import Core
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain import Replica
 from weaklink.systems.craq.cluster_config import NOWHERE, SLOTS, Layout, first_owner, slot_of
 from weaklink.systems.craq.manager import Manager

@@ -23,7 +23,8 @@ from itertools import combinations
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Note, Persist, Send, SetTimer
+from weaklink.harness.contracts.state_machine import Effect, Note, Persist, Send, SetTimer
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.administration import Answer, answer
 from weaklink.systems.craq.cluster_config import TAIL, Config, Layout, Times, joined
 from weaklink.systems.craq.message import Administer, Administered, Grant, Ping

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import Layout
 
 ELSEWHERE = -1  # no version

@@ -40,15 +40,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import (
-    Dump,
-    Effect,
-    NodeId,
-    Note,
-    Persist,
-    Send,
-    SetTimer,
-)
+from weaklink.harness.contracts.state_machine import Effect, Note, Persist, Send, SetTimer
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.chain import Replica
 from weaklink.systems.craq.cluster_config import NOWHERE, Config, Layout, Place, Times

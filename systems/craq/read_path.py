@@ -21,7 +21,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Send
+from weaklink.harness.contracts.state_machine import Effect, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain import Replica
 from weaklink.systems.craq.message import ELSEWHERE, Entry, NotReady, Query, Reply, Request, Version
 from weaklink.systems.craq.shard_migration import Moving

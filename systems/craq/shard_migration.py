@@ -23,7 +23,8 @@ from __future__ import annotations
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Send
+from weaklink.harness.contracts.state_machine import Effect, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain import Replica
 from weaklink.systems.craq.cluster_config import Move, first_owner, slot_of
 from weaklink.systems.craq.message import (

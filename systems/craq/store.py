@@ -7,7 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.state_machine import Dump, dump_of
+from weaklink.harness.contracts.state_machine import dump_of
+from weaklink.harness.history.node_state import Dump
 from weaklink.systems.craq.cluster_config import NOWHERE, slot_of
 from weaklink.systems.craq.message import ABORT, Done, Entry, Handover, Stage, Takeover, Write
 

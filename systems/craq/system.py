@@ -10,8 +10,9 @@ from msgspec import UNSET
 
 from weaklink.harness.base.durations import MS, Nanos, duration, interval
 from weaklink.harness.client.coroutine import Ask, Running, Script, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.administration import ADMINISTRATION, MOVES, Administrable, Administrator
 from weaklink.systems.craq.cluster_config import (

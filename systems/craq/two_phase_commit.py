@@ -24,7 +24,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Send
+from weaklink.harness.contracts.state_machine import Effect, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain import Replica
 from weaklink.systems.craq.message import (
     ABORT,

@@ -64,8 +64,8 @@ from weaklink.harness.contracts.external_system import (
     value_of,
 )
 from weaklink.harness.contracts.nemesis import REPLACE, Role
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.history.formats import etcd as report
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.external.clients.http_transport import Connection
 

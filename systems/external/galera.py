@@ -28,8 +28,8 @@ from weaklink.harness.contracts.external_system import (
     Places,
     Seen,
 )
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.hosts.probe import GALERA
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
 
 WORDS = sql.Words(

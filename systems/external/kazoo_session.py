@@ -28,7 +28,7 @@ from kazoo.protocol.states import EventType, KazooState, KeeperState
 from msgspec import UNSET, Struct
 
 from weaklink.harness.contracts.external_system import Seen
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import seen as line
 
 LOG = logging.getLogger("weaklink.kazoo")

@@ -30,7 +30,7 @@ from weaklink.harness.contracts.external_system import (
     error_text,
     in_order,
 )
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 
 STREAM = "weaklink"

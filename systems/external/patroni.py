@@ -15,7 +15,7 @@ from msgspec import json
 
 from weaklink.harness.contracts.external_system import Client, Launch, Needed, Place, Places, Seen
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
 from weaklink.systems.external.postgres import (
     LINES,

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from weaklink.harness.contracts.external_system import Place, Places
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external.clients.template import words_at, written
 
 Words = Mapping[str, Any]

@@ -28,7 +28,7 @@ from weaklink.harness.contracts.external_system import (
     Seen,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
 
 WORDS = sql.Words(

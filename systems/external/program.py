@@ -37,8 +37,8 @@ from weaklink.harness.contracts.external_system import (
     Seen,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.hosts.probe import modules
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.tunables import SCRIPTS
 from weaklink.systems.external.bootstrap import Forming, run
 from weaklink.systems.external.client_config import Asking, asking

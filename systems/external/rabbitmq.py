@@ -40,7 +40,7 @@ from weaklink.harness.contracts.external_system import (
     error_text,
     secret,
 )
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # that on the path wants a user of its own

@@ -43,8 +43,8 @@ from weaklink.harness.contracts.external_system import (
     value_of,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import everyone, managers_beside
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 
 GROUP = "weaklink"  # what sentinels call the primary and its replicas

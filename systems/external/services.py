@@ -28,8 +28,8 @@ from weaklink.harness.contracts.external_system import Client, Database, Launch,
 from weaklink.harness.contracts.nemesis import COUNTS, ROLES, Role
 from weaklink.harness.contracts.op_templates import operations
 from weaklink.harness.contracts.properties import Promise
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import MOST, everyone, node_names
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, invoke
 from weaklink.systems import DATABASES
 from weaklink.systems.external.clients.outcome import HeardClient, Texts

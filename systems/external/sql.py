@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import interval
 from weaklink.harness.contracts.external_system import Database, Place, error_text, in_order, secret
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 
 READS = frozenset({"read", "elements", "r"})  # operations and parts of them that change nothing

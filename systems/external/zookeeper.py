@@ -36,7 +36,7 @@ from weaklink.harness.contracts.external_system import (
     value_of,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from typing import Any
 
 from msgspec import UNSET, json
 
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.stdio_node import Body, Service
+from weaklink.harness.history.node_state import NodeId
 
 KEPT = 32  # versions of a sequential store that may still be met
 REPLICAS = 5  # of a last-write-wins store

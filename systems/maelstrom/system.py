@@ -18,9 +18,10 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos, duration
 from weaklink.harness.base.errors import nearest
 from weaklink.harness.client.coroutine import Ask, Running, Script
-from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.contracts.stdio_node import Body, Envelope, Service
 from weaklink.harness.contracts.system import System, node_names
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.maelstrom.services import services
 

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from typing import cast
 
 from weaklink.harness.base.errors import InvariantViolated
-from weaklink.harness.contracts.state_machine import Core, NodeId
+from weaklink.harness.contracts.state_machine import Core
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import Members
 from weaklink.systems.raft.raft import Raft
 from weaklink.systems.raft.replicated_service import Host

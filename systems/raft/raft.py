@@ -31,7 +31,6 @@ from weaklink.harness.contracts.state_machine import (
     Compact,
     Effect,
     Message,
-    NodeId,
     Note,
     Persist,
     Record,
@@ -39,6 +38,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     Snapshot,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.log import Log, Membership, with_learner, with_voter, without
 from weaklink.systems.raft.message import (
     Append,

@@ -18,16 +18,15 @@ from msgspec import Struct, msgpack
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import (
     Core,
-    Dump,
     Effect,
     Message,
-    NodeId,
     Note,
     Record,
     Send,
     SetTimer,
     dump_of,
 )
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.systems.raft.message import Administer, Administered, Entry, Members, position_of
 from weaklink.systems.raft.raft import Raft, Timing
 

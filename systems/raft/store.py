@@ -31,10 +31,10 @@ from weaklink.harness.contracts.state_machine import (
     Core,
     Effect,
     Message,
-    NodeId,
     SetTimer,
 )
 from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.raft.invariant import ReplicaInvariants
 from weaklink.systems.raft.message import (

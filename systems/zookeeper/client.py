@@ -18,11 +18,11 @@ from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
-    NodeId,
     Observe,
     Send,
     SetTimer,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok, seen
 from weaklink.systems.zookeeper.message import (
     ANY_VERSION,

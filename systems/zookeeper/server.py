@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Record
+from weaklink.harness.contracts.state_machine import Effect, Record
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import Entry, index_of
 from weaklink.systems.raft.replicated_service import Host
 from weaklink.systems.zookeeper.message import (

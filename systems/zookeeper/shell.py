@@ -9,8 +9,8 @@ from msgspec import UNSET
 
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import INFO, OK, Op, ok
 from weaklink.harness.shell.command_set import CONNECT, GIVEN_UP, Request, Touch, Usage
 from weaklink.systems.zookeeper.client import ATTACHED, IDLE, Link, Running, ZooKeeperClient

@@ -47,8 +47,9 @@ from random import Random
 
 from weaklink.harness.base.durations import interval
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.state_machine import ClientCore, Core, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.invariant import ReplicaInvariants
 from weaklink.systems.raft.message import record_types, wire_types
 from weaklink.systems.raft.raft import Timing

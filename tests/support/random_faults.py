@@ -12,7 +12,16 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Ending, Setup, SystemSpec
+from weaklink.harness.contracts.driver import (
+    Command,
+    Ending,
+    Inject,
+    Invoke,
+    Setup,
+    Stop,
+    SystemSpec,
+    Wake,
+)
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
@@ -26,10 +35,9 @@ from weaklink.harness.contracts.nemesis import (
     Start,
     View,
 )
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.generator.interpreter import Command, Inject, Invoke, Stop, Wake
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
 
 Make = Callable[[Random, int, System, int], Op]  # random, a number never given before, thread

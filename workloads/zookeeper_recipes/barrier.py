@@ -26,9 +26,9 @@ from weaklink.checker.zookeeper_recipes.barrier import Barrier, Pace
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, duration
 from weaklink.harness.client.composite_ops import Await, Die, Do, Freeze, Running, Sleep
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.base import bits_of
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, WATCH, Op, fail, info, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.zookeeper_recipes.critical_section import (

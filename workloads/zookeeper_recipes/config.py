@@ -26,8 +26,9 @@ from weaklink.checker.zookeeper_recipes.config import Config
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos, duration
 from weaklink.harness.client.composite_ops import Await, Do, Pipeline, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, WATCH, Op, fail, info, invoke, ok
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN

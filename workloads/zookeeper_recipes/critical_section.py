@@ -25,8 +25,9 @@ from msgspec import UNSET, Struct
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
 from weaklink.harness.client.composite_ops import Die, Do, Freeze, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.generator.base import bits_of
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, fail, info, invoke, ok
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening

@@ -20,8 +20,8 @@ from weaklink.checker.zookeeper_recipes.leader import Leader
 from weaklink.checker.zookeeper_recipes.lock import LEADER, Progress
 from weaklink.harness import generator as gen
 from weaklink.harness.client.composite_ops import Running
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, Op, fail
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening

@@ -19,8 +19,9 @@ from weaklink.checker.transactions import STRICTEST, Transactions
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos, duration
 from weaklink.harness.client.composite_ops import Do, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.transactions import Transacting

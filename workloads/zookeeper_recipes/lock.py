@@ -27,8 +27,9 @@ from weaklink.checker.zookeeper_recipes.lock import Atomicity, Lock, Progress
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, duration
 from weaklink.harness.client.composite_ops import Await, Do, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, OK, WATCH, Op, fail, info, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening

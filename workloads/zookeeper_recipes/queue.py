@@ -26,9 +26,10 @@ from weaklink.checker.zookeeper_recipes.queue import Queue
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos, duration
 from weaklink.harness.client.composite_ops import Await, Do, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, NodeId
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.base import bits_of
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, WATCH, Op, fail, info, invoke
 from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening

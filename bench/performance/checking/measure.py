@@ -27,9 +27,9 @@ from tests.support.generators.registers import STALE, Shape, generate
 from weaklink import MODELS, check
 from weaklink.checker.base import jit
 from weaklink.harness.contracts.checker import INVALID, Result
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.history_loader import load
 
 LIMIT_S = 60  # of a check; its process may take four times that
 MEMORY_LIMIT = 1 << 30

@@ -327,7 +327,7 @@ class _Judged(Struct):
 def _check_file(file: str, how: Terms) -> _Judged:
     from weaklink.checker.base.budget import default_budget
     from weaklink.checker.linearizability.initial_state import hints
-    from weaklink.harness.history.formats.detect import load
+    from weaklink.harness.store.history_loader import load
 
     begun = time.perf_counter()
     try:

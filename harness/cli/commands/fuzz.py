@@ -21,7 +21,7 @@ from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_UNKNOWN, EXIT_WRO
 from weaklink.harness.cli import failure_db, summary as paragraph
 from weaklink.harness.cli.commands.run import finish
 from weaklink.harness.cli.commands.shrink import Smaller, smaller
-from weaklink.harness.cli.execution import Hands, attempt, outcome_of, patience
+from weaklink.harness.cli.execution import Hands, attempt, outcome_of
 from weaklink.harness.cli.failure_db import FailedRuns, Saved
 from weaklink.harness.cli.progress import LINE_EVERY
 from weaklink.harness.cli.terminal import say
@@ -35,6 +35,7 @@ from weaklink.harness.plan.tunables import Value
 from weaklink.harness.report import junit
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.health_check import NEVER_WORKED
+from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, run_command
 from weaklink.harness.runner.run import passing

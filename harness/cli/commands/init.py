@@ -21,11 +21,11 @@ from weaklink.harness.cli.help_parser import forms_of_peers, lines_about, manual
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.driver import Setup, SystemSpec
 from weaklink.harness.contracts.nemesis import Kill, Start
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
 from weaklink.harness.drivers.live.hosts.probe import seems_python
 from weaklink.harness.history.formatting import several
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.host_capabilities import PROGRAMS
 from weaklink.harness.runner.repro_command import program

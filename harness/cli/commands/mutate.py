@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError, WorldError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, worst_across
-from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of, patience
+from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import VALID
@@ -25,6 +25,7 @@ from weaklink.harness.mutation.allowed import why_legal
 from weaklink.harness.mutation.op_semantics import asking
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner import build, plan_loader as load
+from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.store.run_result import RunResult

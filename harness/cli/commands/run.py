@@ -20,14 +20,7 @@ from weaklink.harness.base.exit_codes import (
     worst_within,
 )
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.execution import (
-    HERE,
-    Hands,
-    attempt,
-    outcome_of,
-    patience,
-    with_rights,
-)
+from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted, progress
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.contracts.system import everyone
@@ -35,6 +28,7 @@ from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_plan, system_of
+from weaklink.harness.runner.isolation import patience, with_rights
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, replay_command, run_command
 from weaklink.harness.store.run_directory import HISTORY, contents

@@ -15,10 +15,10 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.terminal import Terminal
 from weaklink.harness.contracts.driver import Setup, SystemSpec
 from weaklink.harness.contracts.nemesis import COUNTS, CUT, ROLES, Kill, View
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
 from weaklink.harness.drivers.live.hosts.namespaces import why_not_as_local
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.parser import HOSTS
 from weaklink.harness.plan.ssh_target import remote

@@ -21,7 +21,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, show
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_WRONG
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.execution import attempt, outcome_of, patience
+from weaklink.harness.cli.execution import attempt, outcome_of
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import INVALID, Result
 from weaklink.harness.fuzz.shrinker import (
@@ -38,6 +38,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import Shrinking, tell_shrinking
 from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.runner.run import check_all, run_plan

@@ -15,11 +15,11 @@ from weaklink.harness.base.errors import WorldError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import Database, Place, Places
 from weaklink.harness.contracts.nemesis import Load, Run, Save
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster import Member
 from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
+from weaklink.harness.history.node_state import NodeId
 
 ASK_LIMIT = 1.0  # seconds for a node to say its version
 

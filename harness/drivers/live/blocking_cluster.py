@@ -15,14 +15,13 @@ from msgspec import UNSET, UnsetType
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.contracts.driver import Invoke, Setup
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
-from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
 from weaklink.harness.drivers.live.environment import Stage
 from weaklink.harness.drivers.live.external_cluster import Programs
-from weaklink.harness.generator.interpreter import Invoke
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, invoke
 
 T = TypeVar("T")

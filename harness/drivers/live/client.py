@@ -13,7 +13,7 @@ from functools import partial
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WorldError
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.contracts.driver import Invoke, Setup
 from weaklink.harness.contracts.external_system import (
     Answered,
     Asked,
@@ -32,7 +32,6 @@ from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
-    NodeId,
     Note,
     Observe,
     Send,
@@ -42,7 +41,7 @@ from weaklink.harness.contracts.system import System, plain
 from weaklink.harness.drivers.live.clocks import Clock, Timers
 from weaklink.harness.drivers.live.network.connections import Codec, Dial, Place
 from weaklink.harness.drivers.live.stdio_cluster import Line, Speakers
-from weaklink.harness.generator.interpreter import Invoke
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op, fail
 
 REACH_LIMIT = 0.3  # seconds

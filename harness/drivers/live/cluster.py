@@ -34,7 +34,7 @@ from weaklink.harness.contracts.nemesis import (
     View,
     moves_clocks,
 )
-from weaklink.harness.contracts.state_machine import Dump, NodeId, unlike
+from weaklink.harness.contracts.state_machine import unlike
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live import control_channel, host_files, node_faults
 from weaklink.harness.drivers.live.disks import wal as log
@@ -65,6 +65,7 @@ from weaklink.harness.drivers.live.trigger_poller import look_out
 from weaklink.harness.faults.injection import Ills, Members, Roles
 from weaklink.harness.faults.triggers import OF_PROGRAMS, Awaited
 from weaklink.harness.history import assertions
+from weaklink.harness.history.node_state import Dump, NodeId
 
 READY_LIMIT = 30.0  # seconds; a busy machine takes ten for a Python to import
 ANSWER_LIMIT = 10.0  # seconds for a node that runs to say what it holds, or its clock

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Mend, Shape
-from weaklink.harness.contracts.state_machine import Dump, NodeId
+from weaklink.harness.history.node_state import Dump, NodeId
 
 
 class Begin(Struct, frozen=True, tag=True):

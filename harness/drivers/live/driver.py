@@ -17,7 +17,16 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import WorldError
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver import (
+    Command,
+    Ending,
+    Inject,
+    Invoke,
+    Setup,
+    Status,
+    Steps,
+    Wake,
+)
 from weaklink.harness.contracts.nemesis import (
     ACTIONS,
     Outcome,
@@ -27,7 +36,6 @@ from weaklink.harness.drivers.live.child_runtime import allow_files, fresh_loop,
 from weaklink.harness.drivers.live.clocks import STILL, Timers
 from weaklink.harness.drivers.live.environment import Stage
 from weaklink.harness.faults.injection import injection
-from weaklink.harness.generator.interpreter import Command, Inject, Invoke, Wake
 from weaklink.harness.history.op import Op
 
 _STATUS_EVERY = 0.25  # seconds

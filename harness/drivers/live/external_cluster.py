@@ -23,6 +23,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.file_names import DISK_DIRECTORIES
+from weaklink.harness.base.install_hints import apt, pip
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import (
     Database,
@@ -47,12 +49,11 @@ from weaklink.harness.contracts.nemesis import (
     Save,
     ended,
 )
-from weaklink.harness.contracts.state_machine import Dump, NodeId, dump_of
+from weaklink.harness.contracts.state_machine import dump_of
 from weaklink.harness.drivers.live import host_files, node_faults
 from weaklink.harness.drivers.live.admin_actions import Laid, Operator
 from weaklink.harness.drivers.live.cluster import ANSWER_LIMIT, Cluster, Member
 from weaklink.harness.drivers.live.disks.backends import SIMULATED, ProgramDisks
-from weaklink.harness.drivers.live.disks.fuse import PARTS
 from weaklink.harness.drivers.live.faketime import ProgramClocks, sharing
 from weaklink.harness.drivers.live.hosts import probe
 from weaklink.harness.drivers.live.hosts.host import Host, Running, distinct
@@ -66,7 +67,7 @@ from weaklink.harness.drivers.live.network.tcp_relay_fabric import Relayed
 from weaklink.harness.drivers.live.options import Options
 from weaklink.harness.drivers.live.ports import FREE, Reserved, elsewhere, free, listening, taken
 from weaklink.harness.history.formatting import several
-from weaklink.harness.runner.host_capabilities import apt, pip
+from weaklink.harness.history.node_state import Dump, NodeId
 
 LOOK_EVERY = 0.05  # seconds between looks whether a node is ready
 DO_AGAIN = 0.3  # seconds
@@ -435,7 +436,7 @@ class Programs(Cluster):
     # --- nodes
 
     async def _clear(self, member: Member) -> None:
-        for part in PARTS:
+        for part in DISK_DIRECTORIES:
             await member.host.call(host_files.remove, f"{member.folder}/{part}")
         await node_faults.start_afresh(member.host.call, Path(member.wal))
 

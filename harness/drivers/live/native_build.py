@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.drivers.live.hosts.bootstrap import cache, is_private
+from weaklink.harness.base.permissions import is_private
+from weaklink.harness.drivers.live.hosts.bootstrap import cache
 from weaklink.harness.drivers.live.hosts.probe import which
 
 SOURCES = Path(__file__).with_name("native")

@@ -24,7 +24,6 @@ from weaklink.harness.contracts.state_machine import (
     Core,
     Effect,
     Message,
-    NodeId,
     Note,
     Persist,
     Send,
@@ -44,6 +43,7 @@ from weaklink.harness.drivers.live.network.connections import (
     Received,
 )
 from weaklink.harness.faults.triggers import OF_CORES, RECEIVES, Awaited
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.runner import build
 
 FIRST_LIMIT = 1.0  # seconds that a node waits for its peers, who may be busy, before it starts

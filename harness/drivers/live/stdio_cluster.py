@@ -22,7 +22,6 @@ from weaklink.harness.base.errors import WorldError, shortened
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Outcome, Shape
-from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.contracts.stdio_node import Body, Envelope, Speaking
 from weaklink.harness.contracts.system import plain
 from weaklink.harness.drivers.live import host_files
@@ -33,6 +32,7 @@ from weaklink.harness.drivers.live.network.fabric import Fabric
 from weaklink.harness.drivers.live.options import Options
 from weaklink.harness.faults.link_rules import Disturbances, bent
 from weaklink.harness.faults.triggers import RECEIVES, SENDS
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import UNREADABLE
 from weaklink.harness.store.message_log import MessageLog
 

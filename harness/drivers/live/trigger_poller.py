@@ -14,10 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
+from weaklink.harness.history.node_state import NodeId
 
 EVERY = 0.002  # seconds between two looks, at least
 SHARE = 0.05  # of the controller's time that the looks at one node may take

@@ -13,11 +13,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.contracts.driver import Status
+from weaklink.harness.contracts.driver import Command, Status
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts.simulated import ask
 from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, Step, commands, encode
-from weaklink.harness.generator.interpreter import Command
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build

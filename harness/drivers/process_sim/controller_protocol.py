@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.generator.interpreter import Command, Inject, Invoke, Stop, Wake
+from weaklink.harness.contracts.driver import Command, Inject, Invoke, Stop, Wake
 from weaklink.harness.history.op import Op
 
 THEIRS = "WEAKLINK_PYTHONPATH"  # the variable by which the controller learns the user's PYTHONPATH

@@ -19,12 +19,12 @@ from weaklink.harness.contracts.state_machine import (
     Compact,
     Core,
     Effect,
-    NodeId,
     Persist,
     Record,
     Snapshot,
 )
 from weaklink.harness.faults.link_rules import Disturbances, Rules, bent
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, Process
 
 Written = Persist | Snapshot | Compact

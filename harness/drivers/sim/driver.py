@@ -15,7 +15,17 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import AN_HOUR, MS, SECOND, US, Nanos
 from weaklink.harness.base.errors import InvariantViolated, WorldError
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver import (
+    Command,
+    Ending,
+    Inject,
+    Invoke,
+    Setup,
+    Status,
+    Steps,
+    Stop,
+    Wake,
+)
 from weaklink.harness.contracts.nemesis import (
     ACTIONS,
     FULL,
@@ -37,7 +47,7 @@ from weaklink.harness.contracts.nemesis import (
     moves_clocks,
 )
 from weaklink.harness.contracts.service_time import services
-from weaklink.harness.contracts.state_machine import Dump, NodeId, Note, unlike
+from weaklink.harness.contracts.state_machine import Note, unlike
 from weaklink.harness.contracts.system import NoInvariants, System, everyone, plain
 from weaklink.harness.drivers.sim.cluster import Client, Clock, Endpoint, Network, Node, Work
 from weaklink.harness.drivers.sim.options import Options
@@ -54,7 +64,7 @@ from weaklink.harness.faults.injection import (
     refusal,
 )
 from weaklink.harness.faults.triggers import OF_CORES, Awaited
-from weaklink.harness.generator.interpreter import Command, Inject, Invoke, Stop, Wake
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import INFO, Op
 
 _STATUS_EVERY = 8_192  # events between two calls of on_status

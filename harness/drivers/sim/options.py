@@ -9,7 +9,8 @@ from msgspec import Meta, Struct, ValidationError, convert
 
 from weaklink.harness.base.durations import SECOND, US, Nanos, duration, moment
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.drivers.process_sim.scheduler import DEEPEST
+
+DEEPEST = 3  # The maximum schedule depth of the process simulator.
 
 
 class Options(Struct, frozen=True):

@@ -10,9 +10,10 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InvariantViolated
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Send, SetTimer
+from weaklink.harness.contracts.state_machine import Effect, Send, SetTimer
 from weaklink.harness.contracts.system import System, plain
 from weaklink.harness.drivers.sim.cluster import Written
+from weaklink.harness.history.node_state import NodeId
 
 Wire = Callable[[NodeId, Iterable[Effect] | None], Iterable[Effect]]
 

@@ -24,7 +24,6 @@ from weaklink.harness.contracts.state_machine import (
     Complete,
     Effect,
     Message,
-    NodeId,
     Note,
     Observe,
     Persist,
@@ -35,6 +34,7 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.drivers.sim.cluster import Endpoint, Link, Network, Node, Timer, Work, Written
 from weaklink.harness.drivers.sim.serialization import Wire
 from weaklink.harness.faults.triggers import RECEIVES, Awaited
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 Event = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]

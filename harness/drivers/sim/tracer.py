@@ -19,10 +19,11 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.driver import Ending, Setup, Steps
-from weaklink.harness.contracts.state_machine import Core, Dump, Effect, NodeId, Send
+from weaklink.harness.contracts.state_machine import Core, Effect, Send
 from weaklink.harness.contracts.system import Invariants, System, plain
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.causal_trace import (
     INVOKE,

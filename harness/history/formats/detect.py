@@ -22,7 +22,6 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.errors import HistoryError, UserError, nearest, shortened
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.history.formats.column_mapping import Names
 from weaklink.harness.history.formats.edn import Keyword, Reader, loads
 from weaklink.harness.history.formats.otel import BEGINNING, read_spans
@@ -77,14 +76,14 @@ _LOOSE = msgspec.json.Decoder(_Loose)
 _MEMBERS = msgspec.json.Decoder(list[msgspec.Raw])
 
 
-def load(
+def load_file(
     path: Path | str,
     format: str | None = None,
     *,
     split_key: bool = False,
     columns: str | Path | Names | None = None,
 ) -> History:
-    """The history in a file, or in a run's folder.
+    """Read the history in a file.
 
     `format` is jsonl (or one array), edn (a vector or one map a line, key-value lines too), log
     (jepsen.log, also as JSON, or history.txt), csv or spans (OpenTelemetry's); None finds out.
@@ -97,8 +96,6 @@ def load(
     missing file or an unknown format.
     """
     path = Path(path)
-    if path.is_dir():
-        return _load_run(path)
     if path.is_char_device():  # some never end
         raise UserError(f"{path}: is a device, not a history")
     try:
@@ -150,22 +147,6 @@ def _details(history: History, rows: Sequence[Row]) -> dict[int, dict[str, Any]]
         for i, (_, row) in zip(places, rows, strict=False)
     }
     return {i: fields for i, fields in details.items() if fields}
-
-
-def _load_run(folder: Path) -> History:
-    """The history of a run's folder, with what each node held at its end where that was kept."""
-    from weaklink.harness.store.run_directory import HISTORY, load_dumps, load_history, load_log
-
-    if not (folder / HISTORY).is_file():
-        raise UserError(f"{folder}: no {HISTORY} in this folder")
-    dumps = load_dumps(folder) or {  # others may have left nothing but the logs
-        path.parent.name: Dump(load_log(path), None, "")
-        for path in sorted(folder.glob("*/log.jsonl"))
-    }
-    history = load_history(folder, dumps)
-    if not len(history):
-        raise HistoryError(f"{folder / HISTORY}:1: the file is empty")
-    return history
 
 
 def detect(data: bytes, source: str) -> str:

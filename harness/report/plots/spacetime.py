@@ -14,9 +14,9 @@ from msgspec import UNSET, Struct
 from weaklink.harness.analysis.fault_intervals import FaultInterval, faults_of
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.contracts.checker import Anomaly
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.history.formatting import at_time, bare, clean, describe
 from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.report.plots.canvas import drawing, figure, fit, save, sheet, width
 from weaklink.harness.report.plots.palette import INK, OUTCOME_COLOURS, RED, SOFT, band_colour
 from weaklink.harness.report.plots.swimlanes import core_of

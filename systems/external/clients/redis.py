@@ -9,7 +9,7 @@ from typing import Any
 
 from weaklink.harness.base.errors import WorldError, shortened
 from weaklink.harness.contracts.external_system import Client, Place, error_text
-from weaklink.harness.contracts.state_machine import NodeId
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, granted
 from weaklink.systems.external.clients.template import READS, TAKES, example, filled, words_of

@@ -133,7 +133,7 @@ def test_run_kept_of_parts_that_are_not_marked_says_what_to_mark(weaklink: Run) 
             {"workload": Answered},
             "workload: workload 'tests.integration.api.test_api:Answered': TypeError",
         ),
-        ({"checkers": [register]}, "the plan: checkers.0: checker 'tests.harness.test"),
+        ({"checkers": [register]}, "the plan: checkers.0: checker 'tests.integration.api"),
         ({"rat": 5}, "the plan: rat: unknown key; did you mean 'rate'?"),
         ({"nemesis": [{"fault": all_at_once, "nod": "n1"}]}, "did you mean 'node'"),
     ],

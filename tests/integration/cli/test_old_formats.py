@@ -16,13 +16,10 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.plugins import OLD_NAMES
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.external_system import Database
 from weaklink.harness.runner import build
 
 RUN = DATA / "run_of_5af1fd2"
-NEW = "from weaklink import Database, Launch, fail, info, ok"
-OLD = """from harness.external import Database, Launch
-from harness.history.op import fail, info, ok"""
+
 
 Output = pytest.CaptureFixture[str]
 
@@ -55,25 +52,9 @@ def test_kept_run_is_judged_reported_and_run_again(
     assert "toy: not linearizable, as expected" in capsys.readouterr().out
 
 
-def test_adapter_with_old_imports_says_which_line_to_write(folder: Path) -> None:
-    def built(name: str, text: str) -> object:
-        (folder / f"{name}.py").write_text(text)
-        return build.system(SystemSpec(f"{name}:Tiny", 1, {}))
-
-    now = (ROOT / "docs/examples/tiny.py").read_text()
-    then = now.replace(NEW, OLD)
-    with pytest.raises(UserError) as wrong:
-        built("tiny_then", then)
-    said = f"tiny_then.py:7: 'harness.external' is now imported as weaklink: {NEW} (CHANGELOG.md"
-    assert str(wrong.value).startswith("system 'tiny_then:Tiny': ") and said in str(wrong.value)
-    assert isinstance(built("tiny_now", now), Database)
-
-
-def test_model_with_old_imports_says_which_line_to_write(folder: Path) -> None:
+def test_import_by_an_old_top_level_name_suggests_the_package(folder: Path) -> None:
     (folder / "account_then.py").write_text("from checker.model import Model\n")
-    with pytest.raises(
-        UserError, match=r"^model 'account_then:A': .*: from weaklink import Model "
-    ):
+    with pytest.raises(UserError, match="import its public names from `weaklink`"):
         named("account_then:A")
 
 

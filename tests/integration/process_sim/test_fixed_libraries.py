@@ -9,16 +9,19 @@ from pathlib import Path
 
 import pytest
 
-from bench import mended
+from bench.findings import fixed_upstream
 
 
 @pytest.mark.real
 @pytest.mark.timeout(900)
 @pytest.mark.needs("system: valkey")
 def test_explore_finds_the_job_that_a_killed_client_of_rq_left_behind(tmp_path: Path) -> None:
-    bug = next(bug for bug in mended.listed()["known beforehand"] if bug.library == "rq")
+    bug = next(bug for bug in fixed_upstream.listed()["known beforehand"] if bug.library == "rq")
     try:
-        wrong, right = (mended.environment(bug, it) for it in (mended.WRONG, mended.MENDED))
+        wrong, right = (
+            fixed_upstream.environment(bug, it)
+            for it in (fixed_upstream.WRONG, fixed_upstream.MENDED)
+        )
     except (OSError, subprocess.CalledProcessError) as error:
         pytest.skip(f"needs Python {bug.python}, and rq from PyPI: {error}")
 
@@ -26,7 +29,7 @@ def test_explore_finds_the_job_that_a_killed_client_of_rq_left_behind(tmp_path: 
         words = f"explore {bug.plan} --driver sim --budget 0s --jobs 1 --seed {seed} --results"
         return subprocess.run(
             [sys.executable, "-m", "weaklink.harness.cli.main", *words.split(), tmp_path],
-            cwd=mended.ROOT,
+            cwd=fixed_upstream.ROOT,
             env={**os.environ, "PATH": f"{commands}:{os.environ['PATH']}"},
             capture_output=True,
             text=True,

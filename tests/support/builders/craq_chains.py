@@ -8,7 +8,8 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, NodeId, Persist, Send
+from weaklink.harness.contracts.state_machine import Effect, Persist, Send
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import Config, Layout, Times, first_layout
 from weaklink.systems.craq.message import Entry, Grant, Ping, Request, Write
 from weaklink.systems.craq.node import Node

@@ -14,8 +14,9 @@ from weaklink.bugs.craq import VARIANTS as CRAQ
 from weaklink.bugs.raft import VARIANTS as RAFT
 from weaklink.bugs.zookeeper import VARIANTS as ZOOKEEPER
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Core, Effect, NodeId, Persist
+from weaklink.harness.contracts.state_machine import Core, Effect, Persist
 from weaklink.harness.contracts.system import for_plans
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.message import Appended
 from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.system import Craq

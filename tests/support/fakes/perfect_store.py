@@ -8,8 +8,9 @@ from itertools import count
 from random import Random
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.driver import Inject, Invoke, Stop, Wake
 from weaklink.harness.generator.base import Source
-from weaklink.harness.generator.interpreter import Inject, Interpreter, Invoke, Stop, Wake
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INVOKE, Op, fail, info, ok
 
 Answer = Callable[[Op, Random], Op]

@@ -9,8 +9,9 @@ from typing import Any
 from tests.support.fakes.zookeeper_server import Event, World
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.driver import Invoke, Stop, Wake
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.generator.interpreter import Interpreter, Invoke, Stop, Wake
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
 

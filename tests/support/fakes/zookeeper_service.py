@@ -11,8 +11,8 @@ from copy import deepcopy
 from typing import Any
 
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, Replay
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import Op
 
 NODES = ("n1", "n2", "n3")

@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Any
 
-from weaklink.harness.contracts.state_machine import Dump
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
 Versions = dict[Any, tuple[list[int], list[Any]]]  # key: positions of its changes, values

@@ -18,20 +18,20 @@ from string import ascii_lowercase, digits
 from typing import Any
 
 import pytest
-from test_oracle import small
 
 from tests.support.fakes import reference_objects, transactional_database
 from tests.support.generators import registers
 from tests.support.generators.small_collections import CollectionDice
 from tests.support.oracles import linearizability, zookeeper_order
 from tests.support.paths import DATA, ROOT
+from tests.unit.checker.linearizability.test_oracle import small
 from weaklink import MODELS, Linearizable, Transactions
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.write_matching import Witness
 from weaklink.harness.contracts.checker import INVALID, VALID, Result
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History
+from weaklink.harness.store.history_loader import load
 
 FROZEN = DATA / "frozen.txt"
 TABLE = ROOT.parent / "shared" / "histories" / "VERDICTS.tsv"

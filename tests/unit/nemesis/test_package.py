@@ -13,8 +13,9 @@ from tests.support.fakes.fault_cluster import NEEDED, World, package, run
 from tests.support.fakes.perfect_store import play
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.driver import Inject, Wake
 from weaklink.harness.contracts.nemesis import Kill, Mend, Role, Start, kind_of
-from weaklink.harness.generator.interpreter import Inject, Interpreter, Wake
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op, seen
 from weaklink.nemesis import REGISTRY
 from weaklink.nemesis.package import compose

@@ -15,7 +15,6 @@ from collections.abc import Sequence
 
 from weaklink.harness.base.errors import WorldError
 from weaklink.harness.contracts.nemesis import Crash, FillDisk, Nemesis, SlowDisk
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster import Member
 from weaklink.harness.drivers.live.control_file import words
@@ -24,6 +23,7 @@ from weaklink.harness.drivers.live.disks.wal import FILE, REFUSED
 from weaklink.harness.drivers.live.hosts.host import STOP_LIMIT, Host, Running, Task
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.options import AUTO, LAZYFS, OWN, SYSCALLS
+from weaklink.harness.history.node_state import NodeId
 
 SIMULATED = SimulatedHosts.kind
 MODULES = {  # the first is taken that is there

@@ -15,14 +15,13 @@ import shutil
 from pathlib import Path
 
 from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.file_names import DATA, DISK_DIRECTORIES, SAFE, WORK
 from weaklink.harness.drivers.live.disks.power_loss import cut
 from weaklink.harness.drivers.live.disks.wal import FILE
 from weaklink.harness.drivers.live.hosts.probe import which
 from weaklink.harness.drivers.live.native_build import built
 
 SOURCE, PACKAGES = "fuse_fs.c", ("fuse3",)
-WORK, SAFE, DATA = "work", "safe", "data"
-PARTS = (WORK, SAFE, DATA)
 LITTER = (SAFE,)  # what is of use to nobody after a run
 
 
@@ -41,9 +40,9 @@ def prepare(folder: str) -> list[str]:
     that serves it until it is ended by SIGTERM. Raises WorldError that says what is missing."""
     look_for_fuse()
     program = built(SOURCE, packages=PACKAGES)
-    for part in PARTS:
+    for part in DISK_DIRECTORIES:
         (Path(folder) / part).mkdir(parents=True, exist_ok=True)
-    return [str(program), *(str(Path(folder) / part) for part in (*PARTS, FILE))]
+    return [str(program), *(str(Path(folder) / part) for part in (*DISK_DIRECTORIES, FILE))]
 
 
 def look_for_fuse() -> None:

@@ -13,7 +13,8 @@ import select
 from pathlib import Path
 
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.drivers.live.disks.fuse import DATA, WORK, look_for_fuse
+from weaklink.harness.base.file_names import DATA, WORK
+from weaklink.harness.drivers.live.disks.fuse import look_for_fuse
 from weaklink.harness.drivers.live.disks.power_loss import cut
 from weaklink.harness.drivers.live.hosts.probe import LAZYFS, lazyfs
 

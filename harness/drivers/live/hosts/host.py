@@ -14,8 +14,8 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Struct
 
 from weaklink.harness.base.errors import WorldError, shortened
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.control_channel import Channel
+from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")
 

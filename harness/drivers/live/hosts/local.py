@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.drivers.live.hosts import process_tree, unshare
 from weaklink.harness.drivers.live.hosts.host import (
@@ -36,6 +35,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.probe import for_command, path
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")
 

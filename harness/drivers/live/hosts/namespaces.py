@@ -18,12 +18,12 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from weaklink.harness.base.errors import WorldError
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.hosts.local import LocalHost, Reaper
 from weaklink.harness.drivers.live.hosts.probe import for_command, which
 from weaklink.harness.drivers.live.network import loopback_nat
+from weaklink.harness.history.node_state import NodeId
 
 OWN = 254  # the controller's number in the network
 ASIDE = "169.254.77"  # how addresses begin at which the controller reaches nodes past all faults

@@ -17,13 +17,13 @@ import msgspec
 
 from weaklink.harness.base.errors import WorldError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts.host import GONE, CommandResult, Here, Host, Pipe, Task
 from weaklink.harness.drivers.live.hosts.probe import for_command
 from weaklink.harness.drivers.live.network.fabric import Fabric
 from weaklink.harness.faults.injection import Roles
+from weaklink.harness.history.node_state import NodeId
 
 DOOMED = 0.5  # seconds that a node has left to send or to change its files, and to be killed then
 

@@ -15,7 +15,6 @@ import msgspec
 import paramiko
 
 from weaklink.harness.base.errors import WorldError, shortened
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts import agent_protocol, upload
@@ -25,6 +24,7 @@ from weaklink.harness.drivers.live.hosts.local import TOKEN, LocalHost, Reaper, 
 from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT, log_in, place
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history import assertions
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.ssh_target import Access, Remote, remote
 
 T = TypeVar("T")

@@ -19,7 +19,8 @@ from typing import Any, TypeVar
 import msgspec
 
 from weaklink.harness.base.errors import PortTaken, WorldError
-from weaklink.harness.contracts.state_machine import Message, NodeId
+from weaklink.harness.contracts.state_machine import Message
+from weaklink.harness.history.node_state import NodeId
 
 LOOPBACK = "127.0.0.1"
 # Linux's: the kernel does not back off for longer from a peer that does not answer, so that a link

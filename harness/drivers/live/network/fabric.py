@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from weaklink.harness.contracts.nemesis import Cut, Shape
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.network.connections import Place
+from weaklink.harness.history.node_state import NodeId
 
 
 class Fabric:

@@ -16,14 +16,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.install_hints import NETEM_CURE
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.hosts.host import Host, Hosts, distinct
 from weaklink.harness.drivers.live.hosts.probe import NETEM
 from weaklink.harness.drivers.live.network import tc_nft_commands
 from weaklink.harness.drivers.live.network.connections import BACK_OFF, Place
 from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.runner.host_capabilities import NETEM_CURE
+from weaklink.harness.history.node_state import NodeId
 
 FIRST_PORT = 7100  # where our own nodes listen, two each
 

@@ -20,9 +20,9 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from weaklink.harness.contracts.external_system import Places
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.network.connections import Place as Address
 from weaklink.harness.drivers.live.ports import rows, sockets
+from weaklink.harness.history.node_state import NodeId
 
 VARIABLE = "WEAKLINK_MARK"  # what the library reads
 OURS, *MARKS = range(4, 256, 4)  # the upper six bits of a packet's type of service

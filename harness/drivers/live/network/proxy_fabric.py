@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WorldError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Mend, Shape
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import control_channel, host_files
 from weaklink.harness.drivers.live.hosts.host import Host, Hosts, Pipe, Running, Task
 from weaklink.harness.drivers.live.network.connections import Place
 from weaklink.harness.drivers.live.network.fabric import Fabric
+from weaklink.harness.history.node_state import NodeId
 
 
 class Proxy:

@@ -20,7 +20,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WorldError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.nemesis import CLIENTS, Mend
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live import child_runtime, control_channel
 from weaklink.harness.drivers.live.clocks import Clock
 from weaklink.harness.drivers.live.network.connections import (
@@ -33,6 +32,7 @@ from weaklink.harness.drivers.live.network.connections import (
     whole,
 )
 from weaklink.harness.faults.link_rules import Disturbances, Rules, bent
+from weaklink.harness.history.node_state import NodeId
 
 FILES, FILES_OF_A_LINK = 16, 3  # that are open at a time: what listens, and both ends
 

@@ -23,13 +23,13 @@ from collections.abc import Callable, Collection, Sequence
 from random import Random
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.install_hints import NETEM_CURE
 from weaklink.harness.contracts.external_system import Place, Places
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
-from weaklink.harness.contracts.state_machine import NodeId
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import Place as Address
 from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.runner.host_capabilities import NETEM_CURE
+from weaklink.harness.history.node_state import NodeId
 
 PIECE = 1 << 16  # bytes that are passed on together
 QUEUE = 128  # connections that wait to be accepted

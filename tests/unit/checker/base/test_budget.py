@@ -20,8 +20,8 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cli import main
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.runner.run import check_all
+from weaklink.harness.store.history_loader import load
 
 
 def test_what_is_still_being_compiled_does_not_count_as_time() -> None:

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from test_linearizable import hard
 
 from tests.support.builders.histories import h, merged, ok
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
+from tests.unit.checker.linearizability.test_checker import hard
 from weaklink import MODELS, CasRegister, Kv, Linearizable, check
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.linearizability import online

@@ -12,8 +12,8 @@ from weaklink import (
 )
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Checker, Result
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import Dump
 
 
 def judge(it: Checker, history: History) -> Result:

@@ -17,7 +17,7 @@ from weaklink.checker.transactions.micro_ops import parts
 from weaklink.checker.transactions.reads_from import observed as came
 from weaklink.checker.transactions.solver import judge
 from weaklink.harness.contracts.checker import INVALID
-from weaklink.harness.history.formats.detect import load
+from weaklink.harness.store.history_loader import load
 
 RECORDED = ROOT.parent / "shared/histories/txn"
 LONG = ("dgraph-bad.jsonl", "polysi-1k.jsonl")

@@ -8,17 +8,17 @@ from typing import Any
 
 import numpy as np
 import pytest
-from test_agreement import scrambled
 
 from tests.support.fakes import transactional_database
 from tests.support.oracles import isolation_levels
 from tests.support.seeds import Seeds
+from tests.unit.checker.transactions.test_agreement import scrambled
 from weaklink.checker.base.op_queries import Unfit
 from weaklink.checker.transactions.micro_ops import Parts, parts
 from weaklink.checker.transactions.reads_from import observed
 from weaklink.harness.history import history as reading
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History, encode
+from weaklink.harness.store.history_loader import load
 
 KEYS = {"x": 0, "y": -7, "z": 10**17}
 

@@ -17,9 +17,9 @@ from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import Level
 from weaklink.checker.transactions.reads_from import Observed
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.history_loader import load
 
 RECORDED = ROOT.parent / "shared/histories/txn/cockroach-or-galera-si-only-2.jsonl"
 

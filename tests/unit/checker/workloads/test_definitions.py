@@ -10,7 +10,7 @@ import pytest
 from weaklink.checker.workloads import WORKLOADS
 from weaklink.harness.cli.commands.check import _checker, terms, workloads
 from weaklink.harness.contracts.checker import Result
-from weaklink.harness.history.formats.detect import load
+from weaklink.harness.store.history_loader import load
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 

@@ -15,8 +15,8 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
-from weaklink.harness.contracts.state_machine import Dump
 from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import Op
 
 ALL = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]

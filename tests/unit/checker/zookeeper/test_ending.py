@@ -9,7 +9,7 @@ import pytest
 from tests.support.builders.histories import fault, h, ok
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
-from weaklink.harness.contracts.state_machine import Dump
+from weaklink.harness.history.node_state import Dump
 
 EARLY = "session ended early"
 

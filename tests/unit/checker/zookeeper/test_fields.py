@@ -15,10 +15,10 @@ from tests.support.seeds import Seeds
 from tests.unit.checker.zookeeper.test_checker import MODES, judge
 from weaklink.checker.zookeeper.log import ask_for_fields
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.contracts.state_machine import Dump
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History, dump_jsonl
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import INVOKE, WATCH, Op
+from weaklink.harness.store.history_loader import load
 
 UNTOLD: dict[str, tuple[tuple[str, ...], float]] = {
     "no sessions": (("session", "seq"), 1),

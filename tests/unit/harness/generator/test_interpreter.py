@@ -6,7 +6,8 @@ import pytest
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.generator.interpreter import Inject, Interpreter, Invoke, Stop, Wake
+from weaklink.harness.contracts.driver import Inject, Invoke, Stop, Wake
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, fail, info, invoke, ok
 
 READ, WRITE = invoke("read"), invoke("write", 5)

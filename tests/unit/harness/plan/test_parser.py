@@ -12,10 +12,10 @@ from tests.support.paths import bundled_system_plans
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.contracts.service_time import Costs
-from weaklink.harness.history.formats.detect import load as load_history
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Named, Plan, Require, dump_plan
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.store.history_loader import load as load_history
 
 PLANS = bundled_system_plans()
 GOOD = "system: craq\nworkload: register\n"

@@ -10,8 +10,8 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.nemesis import Cut, Kill, Outcome, Resume, Role, Start, View
-from weaklink.harness.contracts.state_machine import Dump, NodeId
 from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.shell import fault
 from weaklink.harness.shell.command_set import Request, Touch, Usage

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_linearizable import hard, hard_and_easy
 
 from tests.support.builders.histories import merged, ok
+from tests.unit.checker.linearizability.test_checker import hard, hard_and_easy
 from weaklink import CasRegister, check
 from weaklink.checker.base.budget import Unlimited, compiling, default_budget, tell_compiling
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict

@@ -7,19 +7,19 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from test_oracle import small
 
 from tests.support.builders.histories import lost, merged, ok
 from tests.support.oracles import linearizability
 from tests.support.paths import DATA
 from tests.support.seeds import Seeds
+from tests.unit.checker.linearizability.test_oracle import small
 from weaklink import MODELS, CasRegister, KvAppend, Mutex, Register, check
 from weaklink.checker.linearizability.checker import division
 from weaklink.checker.linearizability.encode.encode import encode
 from weaklink.checker.models.base import OBSERVER
 from weaklink.harness.contracts.checker import INVALID, Attempt
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History
+from weaklink.harness.store.history_loader import load
 
 
 def tried(history: History, model: Any) -> tuple[Attempt, ...]:

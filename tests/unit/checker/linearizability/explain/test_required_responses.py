@@ -15,13 +15,13 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
-from test_oracle import small
 
 from tests.support.builders.histories import call, merged, ok
 from tests.support.fakes import transactional_database
 from tests.support.oracles import linearizability
 from tests.support.paths import DATA
 from tests.support.seeds import Seeds
+from tests.unit.checker.linearizability.test_oracle import small
 from weaklink import MODELS, Linearizable, Transactions
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.base.op_queries import Unfit
@@ -31,13 +31,13 @@ from weaklink.checker.workloads.counter import Counter
 from weaklink.checker.workloads.queues import UnorderedQueue
 from weaklink.harness.base.durations import show
 from weaklink.harness.contracts.checker import INVALID, Anomaly
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.formatting import describe, route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.report.ascii_timeline import _plain, lines
 from weaklink.harness.report.plots.dependency_graph import KINDS
 from weaklink.harness.report.plots.swimlanes import index_calls
+from weaklink.harness.store.history_loader import load
 
 FREE = "its answer does not matter"
 

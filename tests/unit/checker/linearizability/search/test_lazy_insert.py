@@ -22,9 +22,9 @@ from weaklink.checker.linearizability.search.common import finished
 from weaklink.checker.linearizability.search.depth_first import depth_first
 from weaklink.checker.linearizability.search.stack_dag import EMPTY, Sets
 from weaklink.checker.models.base import UNKNOWN
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
+from weaklink.harness.store.history_loader import load
 
 CASES = DATA / "histories"
 HARD = {

@@ -12,9 +12,10 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import Setup, SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Kill, Pause, Resume, Start
-from weaklink.harness.contracts.state_machine import Dump, SetTimer, dump_of
+from weaklink.harness.contracts.state_machine import SetTimer, dump_of
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.simulator import Simulator
+from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.runner.build import no_nemesis
 from weaklink.harness.testing.echo import Echo, EchoClient, EchoNode

@@ -8,9 +8,9 @@ import pytest
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.assumptions import notes
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.history_loader import load
 
 
 def history(*rows: tuple[int, int, str, str, object]) -> History:

@@ -12,10 +12,10 @@ from msgspec import UNSET
 
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.history.formats.assumptions import notes
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.formats.edn import dump_edn, show
 from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.history_loader import load
 
 LOG = """INFO  jepsen.util - 4\t:invoke\t:cas\t[1 2]
 INFO  jepsen.core - something else happened

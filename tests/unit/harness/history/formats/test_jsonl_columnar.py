@@ -15,10 +15,10 @@ from tests.support.seeds import Seeds
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats import jsonl_columnar
 from weaklink.harness.history.formats.assumptions import notes
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import LONG, History, encode, load_jsonl
 from weaklink.harness.history.interning import ABSENT, NULL
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, WATCH, Op
+from weaklink.harness.store.history_loader import load
 
 NUMBERS = (0, 1, -1, 9, 10, 12345678, 123456789, -99999999, 10**16, 10**18 - 1, -(10**18) + 1)
 

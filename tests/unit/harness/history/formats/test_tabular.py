@@ -13,8 +13,8 @@ from tests.support.paths import DATA
 from weaklink import check
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.main import main
-from weaklink.harness.history.formats.detect import load
 from weaklink.harness.history.history import History
+from weaklink.harness.store.history_loader import load
 
 CASES = DATA / "histories"
 HEAD = "client,op,value,start,end,status\n"

@@ -1,0 +1,54 @@
+"""Load a history from a file in any supported format, or from a run directory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from weaklink.harness.base.errors import HistoryError, UserError
+from weaklink.harness.history.formats.column_mapping import Names
+from weaklink.harness.history.formats.detect import load_file
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import Dump
+
+
+def load(
+    path: Path | str,
+    format: str | None = None,
+    *,
+    split_key: bool = False,
+    columns: str | Path | Names | None = None,
+) -> History:
+    """Read the history in a file or in a run directory.
+
+    If no operation has a time, or all have the same time, they are ordered as in the file.
+
+    Args:
+        path: A history file, or a run directory under results/.
+        format: "jsonl", "edn", "log" (Jepsen's), "csv" or "spans" (OpenTelemetry). None detects
+            the format from the content.
+        split_key: Split `[key value]` pairs, as written by `jepsen.independent`.
+        columns: Maps columns or attributes to fields, like `weaklink check --columns`.
+
+    Raises:
+        HistoryError: If the content cannot be read. The message has the file and line.
+        UserError: If the file is missing or the format is unknown.
+    """
+    if Path(path).is_dir():
+        return _load_run(Path(path))
+    return load_file(path, format, split_key=split_key, columns=columns)
+
+
+def _load_run(folder: Path) -> History:
+    """Read the history in a run directory, with each node's final state if it was saved."""
+    from weaklink.harness.store.run_directory import HISTORY, load_dumps, load_history, load_log
+
+    if not (folder / HISTORY).is_file():
+        raise UserError(f"{folder}: no {HISTORY} in this folder")
+    dumps = load_dumps(folder) or {  # others may have left nothing but the logs
+        path.parent.name: Dump(load_log(path), None, "")
+        for path in sorted(folder.glob("*/log.jsonl"))
+    }
+    history = load_history(folder, dumps)
+    if not len(history):
+        raise HistoryError(f"{folder / HISTORY}:1: the file is empty")
+    return history
