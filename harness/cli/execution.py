@@ -20,7 +20,7 @@ from weaklink.harness.cli.terminal import one_line, write_traceback
 from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import system_name
+from weaklink.harness.runner.build import describe_system, system_name
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_directory import load_history, load_run, open_run, save_early
@@ -142,7 +142,14 @@ def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
     with suppress(Exception):
         history = load_history(folder, {})
         failure_report.write(
-            folder, plan, history, {}, {}, command=outcome.command, broke=outcome.notes[0]
+            folder,
+            plan,
+            history,
+            {},
+            {},
+            system=describe_system(plan),
+            command=outcome.command,
+            broke=outcome.notes[0],
         )
 
 

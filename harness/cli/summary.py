@@ -27,7 +27,7 @@ from weaklink.harness.report.warnings import (
     is_stopped,
     planted,
 )
-from weaklink.harness.runner.build import system_name
+from weaklink.harness.runner.build import describe_system
 from weaklink.harness.runner.repro_command import program, replay_command
 from weaklink.harness.store.run_directory import BRIEF, first_picture
 from weaklink.harness.store.run_result import Judged, RunResult
@@ -72,7 +72,8 @@ _COLOURS = {EXIT_OK: "green", EXIT_WRONG: "red", EXIT_UNKNOWN: "yellow", EXIT_BR
 def paragraph(outcome: RunResult, plan: Plan) -> str:
     """A run in a few lines: what went wrong, the verdicts, why, the picture, the report, and how to
     run it again. One of many that came out as expected is a line."""
-    summary = verdicts(system_name(plan), outcome.results, outcome.exit)
+    system = describe_system(plan)
+    summary = verdicts(system.name, outcome.results, outcome.exit)
     head = summary if summary.startswith(f"{outcome.plan}: ") else f"{outcome.plan}: {summary}"
     facts = f"{several(outcome.ops, 'operation')} in {outcome.duration_s:.1f} s"
     where = "" if plan.hosts == "local" else f", hosts {hosts_in_words(plan.hosts)}"
@@ -82,7 +83,7 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     lines = [head, f"  {ran}"]
     if outcome.headline:
         lines[:1] = [f"{outcome.plan}: {clean(outcome.headline)}", f"  {summary}"]
-    lines += [f"  {text}" for text in planted(plan, outcome.results, program())]
+    lines += [f"  {text}" for text in planted(plan, system, outcome.results, program())]
     lines += [f"  {text}" for text in reasons(outcome.results)]
     lines += [f"  {label:<8} {path}" for label, path in _files(outcome.folder)]
     lines += [f"  note: {note}" for note in outcome.notes]

@@ -98,3 +98,15 @@ class Variant(Struct, frozen=True):
     plans: tuple[str, ...]
     caught_by: str = ""
     options: dict[str, Any] = {}
+
+
+class SystemInfo(Struct, frozen=True):
+    """What reports say about the system under test, beyond what its plan contains.
+
+    Attributes:
+        name: The display name. For a program, this is the name of its executable.
+        seeded_bugs: The variants that the plan installs in the system and the workload, by name.
+    """
+
+    name: str
+    seeded_bugs: Mapping[str, Variant] = {}

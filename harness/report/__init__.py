@@ -12,6 +12,7 @@ from weaklink.harness.store.run_directory import first_picture
 if TYPE_CHECKING:
     from weaklink.harness.analysis.fault_intervals import FaultInterval
     from weaklink.harness.contracts.checker import Result
+    from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
     from weaklink.harness.store.run_result import Judged
@@ -23,6 +24,7 @@ def draw(
     history: History,
     results: Mapping[str, Result],
     *,
+    system: SystemInfo,
     judged: Mapping[str, Judged],
     duration: float,
     command: str,
@@ -57,7 +59,7 @@ def draw(
     known = [*filter(None, [warning]), *told]
     notes.try_(
         failure_report.MARKDOWN,
-        partial(tell, picture=first_picture(folder), notes=known, broke=broke),
+        partial(tell, system=system, picture=first_picture(folder), notes=known, broke=broke),
     )
     threads = plan.concurrency
     pictures: dict[str, Callable[[Path], None]] = {
@@ -75,6 +77,7 @@ def draw(
         folder,
         plan,
         history,
+        system=system,
         judged=judged,
         anomalies=shown,
         figures=drawn,

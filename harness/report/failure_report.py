@@ -28,6 +28,7 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
 from weaklink.harness.contracts.checker import INVALID, Anomaly, Result, quoted
 from weaklink.harness.contracts.nemesis import kind_of
+from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
     at_time,
     bare,
@@ -48,7 +49,6 @@ from weaklink.harness.report.html.run_page import environment, proof, style
 from weaklink.harness.report.markdown import as_block, as_code, as_text
 from weaklink.harness.report.plots.swimlanes import core_of, index_calls, seen_in
 from weaklink.harness.report.warnings import INVARIANTS, planted
-from weaklink.harness.runner.build import system_name
 from weaklink.harness.store.causal_trace import Step, load_trail
 from weaklink.harness.store.node_logs import LogLine, log_lines
 from weaklink.harness.store.run_directory import BRIEF, SHRUNK, decoded, write_json, write_whole
@@ -152,6 +152,7 @@ def write(
     results: Mapping[str, Result],
     judged: Mapping[str, Judged],
     *,
+    system: SystemInfo,
     command: str,
     picture: Path | None = None,
     notes: Sequence[str] = (),
@@ -174,7 +175,7 @@ def write(
     time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
     faults, trail = intervals(history), load_trail(folder)
     before, done = [fault for fault in faults if fault.start <= time], events(history)
-    facts = f"{system_name(plan)}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
+    facts = f"{system.name}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
     brief = Brief(
         headline=headline(judged) if wrong else unfinished(broke),
         check=check,
@@ -206,7 +207,10 @@ def write(
                 is_simulated=plan.driver == "sim",
             )
         ),
-        notes=(*planted(plan, judged), *(clean(n)[:LONG] for n in notes[:NOTES] if n != broke)),
+        notes=(
+            *planted(plan, system, judged),
+            *(clean(n)[:LONG] for n in notes[:NOTES] if n != broke),
+        ),
     )
     _save(folder, brief)
 

@@ -11,7 +11,7 @@ from weaklink.harness.analysis.fault_intervals import intervals, minorities
 from weaklink.harness.base.durations import SECOND, show
 from weaklink.harness.base.errors import WeaklinkError, shortened
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Result
-from weaklink.harness.contracts.workload import CORRECT, LIVENESS, Variant
+from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SystemInfo, Variant
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
@@ -26,14 +26,12 @@ BRIEF = SECOND // 2  # a time in which nobody misses anything
 
 
 def planted(
-    plan: Plan, results: Mapping[str, Judged], program: str = "weaklink"
+    plan: Plan, system: SystemInfo, results: Mapping[str, Judged], program: str = "weaklink"
 ) -> tuple[str, ...]:
     """A line for each variant of the run, and one more for a bug that no checker has accused: how
     to hunt it. Nothing is said to be unseen where nothing was judged."""
-    from weaklink.harness.runner.build import planted_in
-
     lines = []
-    for name, variant in planted_in(plan).items():
+    for name, variant in system.seeded_bugs.items():
         if variant.kind == CORRECT:
             lines.append(f"planted: {name} (harmless, no bug: {variant.breaks})")
             continue

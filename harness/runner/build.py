@@ -39,7 +39,7 @@ from weaklink.harness.contracts.system import (
     node_names,
     short_name,
 )
-from weaklink.harness.contracts.workload import Variant, Workload
+from weaklink.harness.contracts.workload import SystemInfo, Variant, Workload
 from weaklink.harness.faults.triggers import moments
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.mutation.client import Believer, Lie
@@ -647,6 +647,11 @@ def _over(options: Mapping[str, Any], to: Mapping[str, Any]) -> dict[str, Any]:
         both = isinstance(value, Mapping) and isinstance(merged.get(name), Mapping)
         merged[name] = _over(merged[name], value) if both else value
     return merged
+
+
+def describe_system(plan: Plan) -> SystemInfo:
+    """Return the system's display name and seeded bugs, without importing user code."""
+    return SystemInfo(system_name(plan), planted_in(plan))
 
 
 def system_name(plan: Plan) -> str:

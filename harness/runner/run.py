@@ -448,6 +448,7 @@ def _draw(folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunRe
             ran.plan,
             ran.history,
             results,
+            system=build.describe_system(ran.plan),
             judged=outcome.results,
             duration=outcome.duration_s,
             command=outcome.command,

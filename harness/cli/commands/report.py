@@ -17,7 +17,7 @@ from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import system_name
+from weaklink.harness.runner.build import describe_system, system_name
 from weaklink.harness.runner.repro_command import replay_command
 from weaklink.harness.runner.run import check_all, of_a_part
 from weaklink.harness.store.run_directory import StoredRun, ask_inside, load_run
@@ -49,6 +49,7 @@ def redraw(name: str) -> int:
         plan,
         again.run.history,
         again.results,
+        system=describe_system(plan),
         judged=again.judged,
         duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
         warning="; ".join(again.notes),

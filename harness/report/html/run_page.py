@@ -17,6 +17,7 @@ from weaklink.harness.analysis.outages import stalls
 from weaklink.harness.base.durations import MS, show
 from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
 from weaklink.harness.contracts.nemesis import kind_of
+from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import at_time, bare, clean, several, visible
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, hosts_in_words
@@ -31,7 +32,6 @@ from weaklink.harness.report.warnings import (
     is_stopped,
     planted,
 )
-from weaklink.harness.runner.build import system_name
 from weaklink.harness.store.message_log import FILE as MESSAGES
 from weaklink.harness.store.run_directory import BRIEF, write_whole
 from weaklink.harness.store.run_result import Judged, called, finding, headline
@@ -228,6 +228,7 @@ def write(
     plan: Plan,
     history: History,
     *,
+    system: SystemInfo,
     judged: Mapping[str, Judged],
     anomalies: Sequence[Drawn],
     figures: Sequence[tuple[str, Path]],
@@ -252,8 +253,8 @@ def write(
         summary=verdict if verdict != said else "",
         tone=tone,
         warning=clean(warning),
-        planted=[clean(line) for line in planted(plan, judged)],
-        facts=[*facts, *_facts(plan, history)],
+        planted=[clean(line) for line in planted(plan, system, judged)],
+        facts=[*facts, *_facts(plan, system, history)],
         command=command,
         has_brief=(folder / BRIEF).is_file(),
         anomalies=[
@@ -371,11 +372,11 @@ def proof(counts: Mapping[str, Any]) -> str:
     return clean(", ".join(parts))
 
 
-def _facts(plan: Plan, history: History) -> list[tuple[str, str]]:
+def _facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
     """The plan's settings, for the top of the page."""
     return [
         ("plan", plan.name),
-        ("system", f"{system_name(plan)}, {several(plan.nodes, 'node')}"),
+        ("system", f"{system.name}, {several(plan.nodes, 'node')}"),
         *([("hosts", hosts_in_words(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(n.name for n in plan.nemesis)) or "none"),

@@ -30,6 +30,7 @@ from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.report.html.run_page import summary
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.plots.swimlanes import index_calls
+from weaklink.harness.runner.build import describe_system
 from weaklink.harness.store.run_result import Judged, judge
 
 pytestmark = pytest.mark.xdist_group("drawn")  # the run is drawn once
@@ -57,9 +58,11 @@ def draw(
     judged = changes.pop("judged", None) or {
         name: Judged(r.verdict, r.verdict, r.cause, r.data) for name, r in results.items()
     }
+    plan = changes.pop("plan", PLAN)
+    changes["system"] = describe_system(plan)
     return report.draw(
         folder,
-        changes.pop("plan", PLAN),
+        plan,
         history,
         results,
         judged=judged,

@@ -20,7 +20,7 @@ from weaklink.harness.history.op import NEMESIS, Op, seen
 from weaklink.harness.plan.schema import Named, Plan, dump_plan
 from weaklink.harness.report import failure_report
 from weaklink.harness.report.failure_report import Brief, NodeState, Shrinking
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.build import describe_system, load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.store.run_result import judge
 
@@ -39,7 +39,14 @@ def written(
     folder.mkdir(exist_ok=True)
     history = History([]) if history is None else history
     failure_report.write(
-        folder, PLAN, history, results, judged, command="weaklink run x.yaml", **more
+        folder,
+        PLAN,
+        history,
+        results,
+        judged,
+        system=describe_system(PLAN),
+        command="weaklink run x.yaml",
+        **more,
     )
     return msgspec.json.decode((folder / "brief.json").read_bytes(), type=Brief)
 
