@@ -23,6 +23,7 @@ from weaklink.harness.runner.build import load_plan, simulates_own_code, system_
 from weaklink.harness.runner.isolation import apart, with_rights
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 
@@ -64,7 +65,7 @@ def carried_out(
 
 def _run(results: Path, command: str, plan: Plan) -> RunResult:
     started = datetime.now().astimezone()
-    return run_plan(plan, results=results, started=started, command=command)
+    return run_plan(plan, RunOptions(results=results, started=started, command=command))
 
 
 def _file(plan: str | Path) -> Path:

@@ -155,6 +155,7 @@ def robustness(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workl
     reads = gen.retry([invoke("range", everything, node=node) for node in nodes], TRIES, TRY_AGAIN)
     return Workload(
         name=etcd.WORKLOAD,
+        exports={etcd.FOLDER: etcd.write},
         needs=frozenset(SHARES),
         generator=gen.then(first, Listening(client, gen.lift(client))),
         final=gen.then(reads, gen.once(client.rest)),

@@ -11,7 +11,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime
 from hashlib import blake2b
 from pathlib import Path
 from statistics import median
@@ -165,11 +164,7 @@ def trial_of(plan: Plan, seed: int, which: int, number: int) -> Trial:
     """Run a plan once in the simulator; nothing is drawn or kept."""
     begun = time.process_time()
     trial = Trial(which, number, plan.name, seed, 0.0)
-    outcome = run_plan(
-        replace(plan, seed=seed, driver="sim"),
-        results=None,
-        started=datetime.now().astimezone(),
-    )
+    outcome = run_plan(replace(plan, seed=seed, driver="sim"))
     trial = _judged(trial, outcome)
     if trial.accused_by == "invariants" and plan.options.get("invariants") is False:
         trial = replace(trial, accused_by="nodes")  # one ended, and so it is called for processes

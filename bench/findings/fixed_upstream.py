@@ -36,6 +36,7 @@ from weaklink.harness.cli.execution import attempt
 from weaklink.harness.drivers.live.hosts.bootstrap import cache
 from weaklink.harness.fuzz import drawn
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 
 ROOT = Path(__file__).resolve().parents[2]
 RECORD = Path(__file__).with_suffix(".tsv")
@@ -153,10 +154,12 @@ def hunt(bug: Bug, which: str, seeds: range, seconds: float, results: Path) -> T
             again = f"weaklink explore {bug.plan} --driver sim --budget 0s --seed {seed}"
             came = attempt(
                 drawn(plans, seed),
-                results=results / f"{bug.name}-{which}",
-                command=f"PATH={commands}:$PATH {again}",
-                keep="wrong",
-                known=failures,
+                RunOptions(
+                    results=results / f"{bug.name}-{which}",
+                    command=f"PATH={commands}:$PATH {again}",
+                    retention=Retention.FAILURES,
+                    known_failures=failures,
+                ),
             )
             exits[came.exit] += 1
             if came.exit not in (EXIT_OK, EXIT_UNKNOWN):

@@ -102,7 +102,7 @@ def _judged(case: Case, nemesis: Sequence[Named], seed: int, seconds: int) -> Ma
         seed=seed,
         require=Require(during_faults=0),
     )
-    came = run_plan(plan, results=None, started=datetime.now(UTC))
+    came = run_plan(plan)
     return came.results["transactions"].data
 
 

@@ -31,6 +31,7 @@ from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import check_all, run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import Judged, judge
 from weaklink.papers.trace import Trace, Traced
 
@@ -123,7 +124,7 @@ class Lab:
         """Run it on real processes; the run is kept, with its report."""
         plan = replace(self.plan(name, "driver=live", *sets), name=name.replace("/", "-"))
         started = datetime.now().astimezone()
-        outcome = run_plan(plan, results=self.kept, started=started)
+        outcome = run_plan(plan, RunOptions(results=self.kept, started=started))
         assert outcome.folder is not None
         history = load_jsonl(outcome.folder / "history.jsonl")
         return Run(plan, history, outcome.results, outcome.figures, Trace(), outcome.folder)

@@ -10,7 +10,6 @@ import os
 import resource
 import sys
 import time
-from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -43,7 +42,7 @@ def main(runs: int) -> None:
     plan = load_plan(Path("docs/examples/kvd.yaml"), ["driver=sim", "rate=50", "time_limit=20s"])
     slow, begun = loop(), spent()
     for seed in range(runs):
-        came = run_plan(replace(plan, seed=seed), results=None, started=datetime.now(UTC))
+        came = run_plan(replace(plan, seed=seed))
         assert not came.exit, came
     took = spent() - begun
     slow = (slow + loop()) / 2 / USUAL

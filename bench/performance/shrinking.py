@@ -17,7 +17,6 @@ import argparse
 import sys
 import time
 from collections.abc import Iterator
-from datetime import datetime
 from pathlib import Path
 from statistics import median
 from types import SimpleNamespace
@@ -33,6 +32,7 @@ from weaklink.harness.fuzz.shrinker import explicit
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 from weaklink.systems import BUGS
 
@@ -81,7 +81,7 @@ def size(plan: Plan, folder: Path | None) -> tuple[int, int]:
 def measure(plan: Plan, budget: str, results: Path) -> tuple[Row, str, Plan]:
     """Shrink a plan's run. Returns the figures, what came of the smallest plan without the bug, and
     that plan."""
-    first = run_plan(plan, results=results, started=datetime.now().astimezone(), keep="wrong")
+    first = run_plan(plan, RunOptions(results=results, retention=Retention.FAILURES))
     assert first.folder is not None
     begun = time.process_time()
     small = shrink.smaller(first.folder, duration(budget), results)
@@ -90,7 +90,7 @@ def measure(plan: Plan, budget: str, results: Path) -> tuple[Row, str, Plan]:
     if small and small.shown:
         plan, after = small.plan, size(small.plan, small.outcome.folder)
     sound = replace(plan, system=build._sound(plan.system), workload=build._sound(plan.workload))
-    correct = run_plan(sound, results=None, started=datetime.now().astimezone())
+    correct = run_plan(sound)
     return Row(*before, *after, round(seconds, 1)), EXIT_WORDS[correct.exit], plan
 
 

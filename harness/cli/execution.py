@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import islice
@@ -17,12 +17,12 @@ from weaklink.harness.base.errors import HistoryError, UserError, WeaklinkError,
 from weaklink.harness.base.exit_codes import EXIT_BROKEN
 from weaklink.harness.base.install_hints import pip
 from weaklink.harness.cli.terminal import one_line, write_traceback
-from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import describe_system, system_name
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_directory import load_history, load_run, open_run, save_early
 from weaklink.harness.store.run_result import RunResult, unfinished
 from weaklink.harness.store.signature import reason
@@ -72,17 +72,8 @@ class Hands(Struct, frozen=True):
 HERE = Hands()  # all of the work
 
 
-def attempt(
-    plan: Plan,
-    *,
-    results: Path,
-    command: str,
-    keep: str = "all",
-    known: Collection[str] = (),
-    on_status: Callable[..., None] | None = None,
-    lie: Lie | None = None,
-) -> RunResult:
-    """Run a plan once, with a `lie` if one is given. A harness or machine that fails gives an
+def attempt(plan: Plan, options: RunOptions) -> RunResult:
+    """Run a plan once. A harness or machine that fails gives an
     outcome with exit 255, the reason in its notes and the traceback in weaklink.log.
 
     Raises UserError, which is no run's fault (but not HistoryError: the history is our own), and
@@ -94,19 +85,11 @@ def attempt(
         nonlocal folder
         folder = path
 
+    assert options.results is not None
+    results, command, known = options.results, options.command, options.known_failures
     started = datetime.now().astimezone()
     try:
-        return run_plan(
-            plan,
-            results=results,
-            started=started,
-            keep=keep,
-            known=known,
-            on_status=on_status,
-            command=command,
-            on_folder=opened,
-            lie=lie,
-        )
+        return run_plan(plan, replace(options, started=started, on_directory=opened))
     except KeyboardInterrupt as error:
         what = f"its history so far is kept in {folder}; again" if folder else "not finished"
         error.add_note(f"{what}: {command}")

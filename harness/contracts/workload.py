@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
+from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any
 
@@ -11,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
@@ -38,6 +40,7 @@ class Workload(Struct, frozen=True):
     any list of its operations, in any order and without the final reads: then a plan's `ops` may
     spell them out. It is `movable` if any client may be handed any operation that it makes, at any
     node: then a plan may have witnesses.
+    `exports` write the history in other formats, each to the path of its name in the run directory.
     """
 
     name: str
@@ -56,6 +59,7 @@ class Workload(Struct, frozen=True):
     listable: bool = False
     movable: bool = False
     fewest_clients: int = 1
+    exports: Mapping[str, Callable[[History, Path], None]] = {}
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """The workload as a system that supports these operations is to do it."""

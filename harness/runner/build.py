@@ -79,6 +79,7 @@ class Test(Struct, frozen=True):
     has_processes: bool
     online: Online | None = None
     logs: Mapping[NodeId, Logs] = {}  # every node, with what it must not log
+    exports: Mapping[str, Callable[[History, Path], None]] = {}  # see Workload.exports
 
 
 class _Parts(Struct):
@@ -174,6 +175,7 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
         has_processes=has_processes(plan, built),
         online=online,
         logs=_logs(plan, built),
+        exports=parts.load.exports,
     )
 
 

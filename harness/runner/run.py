@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,7 +17,7 @@ from weaklink.harness.analysis.state_coverage import situations
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, worst_within
+from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
 from weaklink.harness.contracts.checker import (
     INVALID,
     UNKNOWN,
@@ -29,7 +30,6 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.driver import Ending, Status
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.formats import etcd
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.mutation.client import Lie
@@ -39,6 +39,7 @@ from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unr
 from weaklink.harness.runner import build
 from weaklink.harness.runner.health_check import DeadEnd
 from weaklink.harness.runner.log_monitor import Listener, logged
+from weaklink.harness.runner.run_options import OnStatus, Retention, RunOptions
 from weaklink.harness.runner.validation import says_what_it_holds
 from weaklink.harness.store.causal_trace import FILE as TRAIL
 from weaklink.harness.store.run_directory import (
@@ -60,9 +61,7 @@ from weaklink.harness.store.run_result import (
     wrongs,
 )
 
-LATE = ("failures", "wrong")  # what is kept of simulated runs is known when they are over
-
-OnStatus = Callable[[Status, Sequence[Op]], None]
+_DEFAULT_OPTIONS = RunOptions()
 
 
 class Recorder:
@@ -106,64 +105,63 @@ class _Ran(Struct, frozen=True):
         return self.is_whole and not has_some
 
 
-def run_plan(
-    plan: Plan,
-    *,
-    results: Path | None,
-    started: datetime,
-    keep: str = "all",
-    on_status: OnStatus | None = None,
-    known: Collection[str] = (),
-    command: str = "",
-    on_folder: Callable[[Path], None] = lambda folder: None,
-    on_checked: Callable[[History, Mapping[str, Result]], None] = lambda history, results: None,
-    lie: Lie | None = None,
-) -> RunResult:
-    """Run a plan once and judge it. `on_status` is called now and then with all ops so far,
-    `on_folder` once the run has a folder, `on_checked` with its history and all that checkers said.
+def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
+    """Run a plan once, check its history, and save the run as `options` say.
 
-    `keep` says which runs get a folder in `results`; with `results=None` none does.
-        "all"       every run is kept and drawn
-        "history"   every run is kept; one that comes out as expected is not drawn
-        "failures"  a run that comes out as expected is not kept
-        "wrong"     nor is one whose verdict is unknown
-        "nothing"   no run is kept, though processes have a folder while they run
-    Failures that are `known` by their names are not drawn, nor kept where the seed gives them
-    again. A `lie` is told to the plan's clients, and to nobody who judges. Raises WorldError where
-    the cluster cannot be started, and KeyboardInterrupt after what was recorded is saved.
+    Raises:
+        WorldError: If the cluster cannot be started.
+        KeyboardInterrupt: After the history so far has been saved.
     """
     begun = time.monotonic()
-    test = build.test(plan, lie)
+    started = options.started or datetime.now().astimezone()
+    results, retention = options.results, options.retention
+    test = build.test(plan, options.hook)
+
+    def open_directory(results: Path) -> RunFolder:
+        folder = open_run(results, plan, started, options.command)
+        if options.on_directory:
+            options.on_directory(folder.path)
+        return folder
+
     folder = None
-    if results and (keep not in LATE or test.has_processes):
-        folder = open_run(results, plan, started, command)
-        on_folder(folder.path)
+    if results and (test.has_processes or not retention.depends_on_result):
+        folder = open_directory(results)
 
-    ran = _record(plan, test, folder, on_status)
+    ran = _record(plan, test, folder, options.on_status)
     checked = _check(ran)
-    on_checked(ran.history, checked)
-    outcome = _outcome(ran, checked, started, command, begun)
+    if options.on_checked:
+        options.on_checked(ran.history, checked)
+    outcome = _outcome(ran, checked, started, options.command, begun)
 
-    is_known = outcome.failure in known
-    if results and not folder and outcome.exit not in passing(keep) and not is_known:
+    is_known = outcome.failure in options.known_failures
+    passed = outcome.exit in retention.passing_exit_codes
+    if results and not folder and not passed and not is_known:
         try:
-            folder = _keep_late(results, plan, started, command, ran.history)
-            on_folder(folder.path)
-        except (UserError, OSError) as error:  # what is known is told all the same
+            folder = open_directory(results)
+            for op in ran.history.ops:
+                folder.record(op)
+            _save_history(folder, test, ran.history)
+        except (UserError, OSError) as error:  # The verdicts are still reported.
             outcome = _noted(outcome, f"nothing of this run could be kept: {error}")
     if folder is None:
         return outcome
-    is_dull = outcome.exit in passing(keep) or (is_known and plan.driver == "sim")
-    if keep == "nothing" or (keep in LATE and is_dull):
+    is_redundant = passed or (is_known and plan.driver == "sim")
+    if retention is Retention.NONE or (retention.depends_on_result and is_redundant):
         remove(folder)
         return outcome
 
     outcome = replace(outcome, folder=folder.path)
-    if keep == "all" or (outcome.exit != EXIT_OK and not is_known):
-        save_early(folder.path, outcome)  # drawing takes long, and may be stopped
-        traced = _keep_trail(folder.path, ran, lie, checked, outcome)
+    if retention is Retention.ALL or (outcome.exit != EXIT_OK and not is_known):
+        save_early(folder.path, outcome)  # Drawing is slow, and may be interrupted.
+        traced = _keep_trail(folder.path, ran, options.hook, checked, outcome)
         outcome = _noted(outcome, *traced, *_draw(folder.path, ran, checked, outcome))
     return _saved(folder, outcome)
+
+
+def _save_history(folder: RunFolder, test: build.Test, history: History) -> None:
+    folder.save_history(history, history.dumps)
+    for name, write in test.exports.items():
+        folder.export(name, partial(write, history))
 
 
 def _record(
@@ -187,9 +185,7 @@ def _record(
             secrets.hide_in(folder.written_by_others())
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
-        folder.save_history(history, ending.dumps)
-        if plan.workload.name == etcd.WORKLOAD:
-            folder.save_etcd_report(history)
+        _save_history(folder, test, history)
         if test.has_processes and (why := was_full(folder, ending)):
             ending = replace(ending, unhealthy=(), hindered=(why, *ending.unhealthy))
     return _Ran(plan, test, history, ending, test.online.alarm if test.online else None)
@@ -384,23 +380,6 @@ def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> str:
 
 def _noted(outcome: RunResult, *notes: str) -> RunResult:
     return replace(outcome, notes=(*outcome.notes, *notes))
-
-
-def passing(keep: str) -> tuple[int, ...]:
-    """The exit codes of runs that come out as they may, by what is kept (see run_plan): that nobody
-    knows of a drawn plan is to be expected."""
-    return (EXIT_OK, EXIT_UNKNOWN) if keep == "wrong" else (EXIT_OK,)
-
-
-def _keep_late(
-    results: Path, plan: Plan, started: datetime, command: str, history: History
-) -> RunFolder:
-    """The folder of a campaign's run that failed, written after the event."""
-    folder = open_run(results, plan, started, command)
-    for op in history.ops:
-        folder.record(op)
-    folder.save_history(history, history.dumps)
-    return folder
 
 
 def _keep_trail(

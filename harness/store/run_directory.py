@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -117,12 +117,10 @@ class RunFolder:
                 write_json(folder / "state.json", held)
         self.log(f"history saved: {len(history)} lines", history.end)
 
-    def save_etcd_report(self, history: History) -> None:
-        """The history once more, as etcd's robustness tests would have written it."""
-        from weaklink.harness.history.formats import etcd
-
-        with self._kept(etcd.FOLDER):
-            etcd.write(history, self.path / etcd.FOLDER)
+    def export(self, name: str, write: Callable[[Path], None]) -> None:
+        """Call `write` with the path of `name` in the run's directory, and record any OSError."""
+        with self._kept(name):
+            write(self.path / name)
 
     def save_results(self, outcome: RunResult) -> None:
         """Phase three: results.json, whole or not at all, and the `latest` links."""

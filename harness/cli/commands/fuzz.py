@@ -38,7 +38,7 @@ from weaklink.harness.runner.health_check import NEVER_WORKED
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, run_command
-from weaklink.harness.runner.run import passing
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.run_directory import ask_inside, folder_name, load_outcome, write_json
 from weaklink.harness.store.run_result import RunResult, gist, judge
@@ -97,7 +97,9 @@ def chaos(
     """
     plans = plan_loader.load_all(names, flags, to_run=True)
     first = _first_seed(flags)
-    campaign = _Campaign(flags, "failures", budget, several(len(plans), "plan"), first)
+    campaign = _Campaign(
+        flags, Retention.FAILURES_AND_UNKNOWNS, budget, several(len(plans), "plan"), first
+    )
     fresh = (replace(plans[n % len(plans)], seed=first + n) for n in count())
     return campaign.run("chaos", hands.share(fresh), plans, hands, report)
 
@@ -123,7 +125,7 @@ def explore(
         first -= first % (len(plans) * ROUNDS)  # so that no shard leaves out what others do
     flags = replace(flags, explored=tuple(names))
     what = f"drawn from {several(len(plans), 'plan')}"
-    campaign = _Campaign(flags, "wrong", budget, what, first)
+    campaign = _Campaign(flags, Retention.FAILURES, budget, what, first)
     fresh = (drawn(plans, seed) for seed in count(first))
     return campaign.run("explore", hands.share(fresh), plans, hands, report)
 
@@ -147,11 +149,13 @@ def _first_seed(flags: Flags) -> int:
 class _Campaign:
     """Runs until time is over, and what is learnt of them."""
 
-    def __init__(self, flags: Flags, keep: str, budget: str, what: str, seed: int) -> None:
+    def __init__(
+        self, flags: Flags, retention: Retention, budget: str, what: str, seed: int
+    ) -> None:
         limit = plan_loader.duration_of("--budget", budget)
         seeds = f"seeds from {seed}, for {show(limit)}" if limit else f"seed {seed}"
         say(f"{what}, {seeds}")
-        self._flags, self._keep = flags, keep
+        self._flags, self._retention = flags, retention
         self._begun = self._said = time.monotonic()
         self._end = self._begun + limit / SECOND
         self._started = datetime.now().astimezone()
@@ -183,7 +187,7 @@ class _Campaign:
         saved = failure_db.saved(results, plans) if self._flags.seed is None else ()
         jobs = hands.at_a_time(plans)
         work = self._work(saved, iter(fresh), len(plans), max(1, jobs))
-        do = partial(_do, results, self._keep)
+        do = partial(_do, results, self._retention)
         try:
             for _, piece, came in hands.carry_out(do, work, jobs, _patience):
                 if isinstance(piece, Run):
@@ -242,7 +246,7 @@ class _Campaign:
 
     def _excused(self) -> tuple[int, ...]:
         """The exit code of runs of which nobody knows, where that may be, but not of all runs."""
-        may_be_unknown = EXIT_UNKNOWN in passing(self._keep)
+        may_be_unknown = EXIT_UNKNOWN in self._retention.passing_exit_codes
         is_judged = any(outcome.exit != EXIT_UNKNOWN for outcome in self._outcomes)
         return (EXIT_UNKNOWN,) if may_be_unknown and is_judged else ()
 
@@ -316,7 +320,10 @@ class _Campaign:
         self._values.append(values if outcome.exit == EXIT_UNKNOWN else {})
         if piece.earlier:
             self._tally.retried.setdefault(piece.earlier, []).append(outcome.exit)
-        is_failure = outcome.failure in self._failed or outcome.exit not in passing(self._keep)
+        is_failure = (
+            outcome.failure in self._failed
+            or outcome.exit not in self._retention.passing_exit_codes
+        )
         began, folder = datetime.fromisoformat(outcome.started), self._left(outcome.folder)
         self._tally.count(outcome, began, folder, outcome.failure if is_failure else "")
         if outcome.failure in self._failed:
@@ -379,12 +386,18 @@ def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
     return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
 
-def _do(results: Path, keep: str, piece: Run | Shrink) -> RunResult | Smaller | None:
+def _do(results: Path, retention: Retention, piece: Run | Shrink) -> RunResult | Smaller | None:
     """Carry out a piece of work. What cannot be made smaller stays as it is."""
     if isinstance(piece, Run):
-        keep = "wrong" if piece.is_sparse else keep
+        retention = Retention.FAILURES if piece.is_sparse else retention
         return attempt(
-            piece.plan, results=results, command=piece.command, keep=keep, known=piece.known
+            piece.plan,
+            RunOptions(
+                results=results,
+                command=piece.command,
+                retention=retention,
+                known_failures=piece.known,
+            ),
         )
     try:
         return smaller(piece.folder, piece.limit, results)

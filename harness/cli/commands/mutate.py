@@ -28,6 +28,7 @@ from weaklink.harness.runner import build, plan_loader as load
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import run_command
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 TRIES = 3  # runs that show whether a change of the plan helps
@@ -240,7 +241,9 @@ def _do(flags: Flags, piece: Piece) -> Heard:
         own = asking(plan.workload.options.get("operations", {}))
         lie = LIES[piece.lie](plan, own.union(known))
     command = run_command(plan, flags)
-    run = attempt(plan, results=flags.results, command=command, keep="nothing", lie=lie)
+    run = attempt(
+        plan, RunOptions(results=flags.results, command=command, retention=Retention.NONE, hook=lie)
+    )
     return Heard(lie.told if lie else "", replace(run, situations=frozenset()))
 
 

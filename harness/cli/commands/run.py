@@ -31,6 +31,7 @@ from weaklink.harness.runner.build import load_plan, system_of
 from weaklink.harness.runner.isolation import patience, with_rights
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, replay_command, run_command
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import HISTORY, contents
 from weaklink.harness.store.run_result import Judged, RunResult
 
@@ -111,10 +112,12 @@ def _quietly(
     """Run a plan once, and print nothing."""
     return attempt(
         plan,
-        results=flags.results,
-        command=command or run_command(plan, flags),
-        keep="all" if plan.test_count == 1 else "history",
-        on_status=on_status,
+        RunOptions(
+            results=flags.results,
+            command=command or run_command(plan, flags),
+            retention=Retention.ALL if plan.test_count == 1 else Retention.HISTORIES,
+            on_status=on_status,
+        ),
     )
 
 

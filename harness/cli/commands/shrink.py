@@ -7,7 +7,6 @@ import signal
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -42,6 +41,7 @@ from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.runner.run import check_all, run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import (
     CHOICES,
     SHRUNK,
@@ -224,7 +224,7 @@ def _ran(small: Plan, again: str, results: Path, tries: _Tries) -> tuple[RunResu
     """What came of the smallest plan's run, and in how many it was shown: live, where another run
     may come out otherwise, in a few; then the first that shows it stands for all. The first run is
     in a process of its own, where nothing is left of others."""
-    do = partial(attempt, results=results, command=again)
+    do = partial(attempt, options=RunOptions(results=results, command=again))
     ((_, _, came),) = carry_out(do, [small], 1, patience)
     outcome = outcome_of(came, small, again)
     shown = int(tries.is_shown(outcome))
@@ -314,10 +314,11 @@ class _Tries:
             with TemporaryDirectory() if is_live else _within(self._longest) as folder:
                 outcome = run_plan(
                     plan,
-                    results=Path(folder) if folder else None,
-                    started=datetime.now().astimezone(),
-                    keep="nothing",
-                    on_checked=lambda history, checked: seen.append((history, checked)),
+                    RunOptions(
+                        results=Path(folder) if folder else None,
+                        retention=Retention.NONE,
+                        on_checked=lambda history, checked: seen.append((history, checked)),
+                    ),
                 )
         except (Exception, SystemExit, _TookLong):
             return None  # the system cannot do with it, or it is no plan

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +10,7 @@ import pytest
 from tests.support.browser import Browser
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 pytestmark = [pytest.mark.real, pytest.mark.ci]
 
@@ -30,7 +30,7 @@ PLANS: dict[str, dict[str, Any]] = {
 def ran(name: str, results: Path) -> tuple[Path, str]:
     """The folder of a run of this plan, and its headline."""
     plan = load_plan({"name": name, **BRIEF, **PLANS[name]})
-    outcome = run_plan(plan, results=results, started=datetime.now().astimezone(), command="again")
+    outcome = run_plan(plan, RunOptions(results=results, command="again"))
     assert outcome.folder and bool(outcome.headline) == (name != "passing")
     return outcome.folder, outcome.headline
 

@@ -19,6 +19,7 @@ from weaklink.harness.cli.commands import fuzz
 from weaklink.harness.cli.execution import attempt, broken
 from weaklink.harness.cli.main import main
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import morning
 
@@ -90,9 +91,9 @@ def test_each_plan_is_run_before_a_failure_is_made_smaller(capsys: Output) -> No
 def test_shrinking_leaves_a_campaign_most_of_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each run fails in a new way, and shrinking takes all the time that it is given."""
     now, taken, runs = [0.0], [], count()
-    first = attempt(load_plan(Path("split.yaml")), results=Path("results"), command="")
+    first = attempt(load_plan(Path("split.yaml")), RunOptions(results=Path("results"), command=""))
 
-    def do(results: Path, keep: str, piece: fuzz.Run | fuzz.Shrink) -> RunResult | None:
+    def do(results: Path, retention: Retention, piece: fuzz.Run | fuzz.Shrink) -> RunResult | None:
         if isinstance(piece, fuzz.Run):
             now[0] += 3
             return replace(first, failure=f"failure {next(runs)}")
@@ -200,9 +201,11 @@ REFUSED = "node n1 ended before it was ready; last lines of {}: \n  no batch bel
 def test_a_program_that_refuses_what_was_drawn_has_not_failed(
     why: str, ops: int, code: int, said: str, monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    good = attempt(load_plan(Path("good.yaml"), ["time_limit=1s"]), results=Path("r"), command="")
+    good = attempt(
+        load_plan(Path("good.yaml"), ["time_limit=1s"]), RunOptions(results=Path("r"), command="")
+    )
 
-    def do(results: Path, keep: str, piece: fuzz.Run) -> RunResult:
+    def do(results: Path, retention: Retention, piece: fuzz.Run) -> RunResult:
         now, plan = datetime.now().astimezone(), piece.plan
         broke = broken(plan, now, None, piece.command, why.format(f"{plan.seed}/node.log"))
         return replace(broke, ops=ops) if plan.tune else replace(good, folder=None)

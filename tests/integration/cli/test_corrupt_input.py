@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
@@ -21,6 +20,7 @@ from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 
 PLANS = sorted((ROOT / "plans").rglob("*.yaml"))
 HISTORIES = sorted(
@@ -37,7 +37,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     results = tmp_path_factory.mktemp("results")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("weaklink.harness.report.draw", lambda *_, **__: [])
-        found = run_plan(short, results=results, started=datetime.now(UTC), keep="history")
+        found = run_plan(short, RunOptions(results=results, retention=Retention.HISTORIES))
     assert found.folder is not None
     return found.folder
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import socket
 from contextlib import ExitStack
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +39,7 @@ from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems.external.etcd import Etcd
 from weaklink.systems.external.nats import Nats
 
@@ -127,7 +127,7 @@ def test_database_whose_port_others_take_as_it_starts_again_is_not_blamed(
     monkeypatch.setattr(Reserved, "open", open_and_take)
     plan = changed(tiny, options={"base_port": ports[0]})
     with ExitStack() as others:
-        came = run_plan(plan, results=tmp_path, started=datetime.now(UTC), keep="history")
+        came = run_plan(plan, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
     nodes = came.results["nodes"]
     assert (came.exit, nodes.verdict) == (EXIT_UNKNOWN, "unknown")
     assert nodes.cause.startswith(
@@ -242,7 +242,7 @@ def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
     parted = changed(tiny, nodes=2, nemesis=(Named("partition", {"at": "0s", "for": "1s"}),))
     assert not build.validate(parted)
     with pytest.raises(WorldError, match=r"nodes cannot have networks of their own: the kernel sa"):
-        run_plan(parted, results=tmp_path, started=datetime.now(UTC))
+        run_plan(parted, RunOptions(results=tmp_path))
 
 
 def test_links_of_a_database_never_go_through_proxies() -> None:

@@ -8,7 +8,6 @@ import subprocess
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +26,7 @@ from weaklink.harness.drivers.live.hosts import probe
 from weaklink.harness.drivers.live.hosts.probe import which
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.testing.driver_conformance import (
     PAIR,
     PROMISES,
@@ -244,7 +244,7 @@ def test_without_netem_delays_go_through_the_proxy_and_those_of_a_database_are_r
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples"))
     foreign = replace(plan, system=Named("tiny:Tiny"))
     with pytest.raises(WorldError, match=r"knows no delay; namespace n1 has no netem \(.*tc: not"):
-        run_plan(foreign, results=tmp_path / "b", started=datetime.now(UTC), keep="history")
+        run_plan(foreign, RunOptions(results=tmp_path / "b", retention=Retention.HISTORIES))
 
 
 def test_without_ip_it_is_said_what_brings_it(

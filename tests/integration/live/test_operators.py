@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +14,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.plan.schema import Named
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 pytestmark = pytest.mark.live
@@ -58,7 +58,7 @@ def test_upgrade_that_changes_nothing_is_none(tmp_path: Path) -> None:
     fault = {"fault": "upgrade", "targets": "n2", "to": {"timeout": "9s"}, "at": "100ms"}
     plan = replace(load_plan(PLAN), nemesis=(Named(fault.pop("fault"), fault),))
     plan = replace(plan, time_limit=SECOND)
-    came = run_plan(plan, results=tmp_path, started=datetime.now(UTC), keep="history")
+    came = run_plan(plan, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
     assert came.results["faults"].verdict == "unknown"
     assert "n2 would be started as before" in str(came.results["faults"].cause)
 

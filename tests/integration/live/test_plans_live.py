@@ -12,6 +12,7 @@ from tests.support.live.slow_machine import observed
 from tests.support.seeds import Seeds
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.store.run_result import RunResult
 
 SOON = ["nemesis=[{fault: partition, targets: [n1], at: 1s, for: 4s}]", "time_limit=7s"]
@@ -35,7 +36,7 @@ def test_live_plan_comes_out_as_it_expects(name: str, tmp_path: Path, seeds: See
 def live(name: str, results: Path, seed: int, *settings: str) -> RunResult:
     """A bundled plan on real processes; it has to come out as it expects."""
     plan = load_plan(bundled_plan(name), ["driver=live", f"seed={seed}", *settings])
-    outcome = observed(plan, results, keep="all")
+    outcome = observed(plan, results, retention=Retention.ALL)
     assert not {n: j for n, j in outcome.results.items() if j.exit}
     return outcome
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -67,7 +66,7 @@ def test_a_second_leader_counts_unless_it_is_one_for_a_single_answer(
     mood: str, verdict: str
 ) -> None:
     plan = load_plan(talkers(mood), ["driver=sim"])
-    run = run_plan(plan, results=None, started=datetime.now(UTC))  # and keeps no folder
+    run = run_plan(plan)  # and keeps no folder
     verdicts = [run.results[name].verdict for name in ("roles", "logs", "assertions")]
     assert verdicts == [verdict, "valid", "valid"]
     assert not any("assertions-" in note for note in run.notes)

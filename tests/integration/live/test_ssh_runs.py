@@ -8,7 +8,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,6 +27,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.testing.driver_conformance import PROMISES, keep
 from weaklink.harness.testing.scenario import Act, Do, Rest, tell
 
@@ -113,7 +113,7 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
 
 def test_what_nodes_log_and_assert_there_is_judged_here(there: Sshds, tmp_path: Path) -> None:
     plan = load_plan(talkers("broken") | {"driver": "live", "hosts": [*there.hosts]})
-    assert_is_broken(run_plan(plan, results=tmp_path, started=datetime.now(UTC)))
+    assert_is_broken(run_plan(plan, RunOptions(results=tmp_path)))
 
 
 def test_host_that_falls_silent_is_lost_after_a_while(there: Sshds, tmp_path: Path) -> None:
@@ -205,9 +205,7 @@ def lost(there: Sshds, results: Path, strike: Callable[[], None]) -> tuple[str, 
             strike()
 
     with pytest.raises(WorldError) as error:
-        run_plan(
-            over("demo-craq", there), results=results, started=datetime.now(UTC), on_status=look
-        )
+        run_plan(over("demo-craq", there), RunOptions(results=results, on_status=look))
     assert struck
     return str(error.value), (results / "current").resolve()
 

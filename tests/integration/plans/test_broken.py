@@ -12,6 +12,7 @@ from weaklink.harness.plan.schema import Named
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 pytestmark = LATER  # they say what plans are worth, and change with these
 SEEDS = 20
@@ -58,7 +59,7 @@ def test_broken_system_is_caught_from_outside(
     verdicts = []
     for seed in (*SOON.get(system, ()), *range(SEEDS)):
         run = replace(wanted, system=broken, seed=seed)
-        outcome = run_plan(run, results=None, started=datetime(2026, 1, 1, tzinfo=UTC))
+        outcome = run_plan(run, RunOptions(started=datetime(2026, 1, 1, tzinfo=UTC)))
         verdicts.append(outcome.results[by].verdict)
         if verdicts[-1] == "invalid":
             return

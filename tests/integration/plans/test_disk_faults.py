@@ -8,12 +8,13 @@ from tests.support.seeds import Seeds
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 
 def is_accused(plan: str, seed: int, *settings: str) -> bool:
     """Whether a run of it finds something that is invalid."""
     made = load_plan(bundled_plan(plan), [*settings, f"seed={seed}"])
-    outcome = run_plan(made, results=None, started=STARTED)
+    outcome = run_plan(made, RunOptions(started=STARTED))
     return any(judged.verdict == "invalid" for judged in outcome.results.values())
 
 

@@ -16,6 +16,7 @@ from weaklink.harness.plan.schema import Named
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
@@ -37,7 +38,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 def test_plan_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):
         plan = replace(load_plan(path), seed=seed, driver="sim")
-        outcome = run_plan(plan, results=None, started=STARTED)
+        outcome = run_plan(plan, RunOptions(started=STARTED))
         wrong = {name: j for name, j in outcome.results.items() if j.exit}
         if seed != 1:  # under some seeds too little happens for any verdict, or nobody can be hit
             chance = (LITTLE, "never took hold")
@@ -52,7 +53,9 @@ def test_plan_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
 @pytest.mark.parametrize("name", ["raft-partition", "zookeeper-kill-all", "craq-packet"])
 def test_every_error_is_in_the_table_and_as_definite_as_it_says(name: str, tmp_path: Path) -> None:
     plan = load_plan(bundled_plan(name), ["time_limit=10s"])
-    outcome = run_plan(plan, results=tmp_path, started=STARTED, keep="history")
+    outcome = run_plan(
+        plan, RunOptions(results=tmp_path, started=STARTED, retention=Retention.HISTORIES)
+    )
     assert outcome.folder is not None
     ends = [c.completion for c in load_run(outcome.folder).history.calls if c.completion]
     refused = [op for op in ends if op.type in ("fail", "info")]
@@ -64,7 +67,7 @@ def test_every_error_is_in_the_table_and_as_definite_as_it_says(name: str, tmp_p
 
 def test_refusing_everything_is_too_little_observed_and_never_valid() -> None:
     plan = load_plan(ROOT / "plans/demo/toy-split-brain.yaml", ["system.bug=refuse-all"])
-    outcome = run_plan(plan, results=None, started=STARTED)
+    outcome = run_plan(plan, RunOptions(started=STARTED))
     assert outcome.results["linearizable"].verdict == "unknown"
     assert LITTLE in (outcome.results["linearizable"].cause or "")
     assert outcome.exit == 2
@@ -76,6 +79,6 @@ def test_fault_that_would_begin_after_the_end_makes_the_run_unknown(
 ) -> None:
     plan = load_plan(ROOT / "plans/craq/craq-kill-tail.yaml", ["time_limit=5s"])
     late = Named("kill", {"targets": "tail", **schedule})
-    outcome = run_plan(replace(plan, nemesis=(late,)), results=None, started=STARTED)
+    outcome = run_plan(replace(plan, nemesis=(late,)), RunOptions(started=STARTED))
     assert outcome.results["faults"].cause == "no kill was ever asked for"
     assert outcome.exit == 2

@@ -13,6 +13,7 @@ from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 PLANS = sorted((ROOT / "plans/zookeeper/recipes").glob("*.yaml"))
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
@@ -30,6 +31,6 @@ LONG = (
 def test_plan_of_a_recipe_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):
         plan = replace(load_plan(path), seed=seed, driver="sim")
-        outcome = run_plan(plan, results=None, started=STARTED)
+        outcome = run_plan(plan, RunOptions(started=STARTED))
         assert not {name: j for name, j in outcome.results.items() if j.exit}
         assert outcome.results["stats"].data["count"] <= MOST_OPS

@@ -14,6 +14,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 from weaklink.systems.craq.cluster_config import Times
 
@@ -23,7 +24,9 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 def ran(name: str, results: Path, *sets: str, driver: str = "sim") -> History:
     """The history of a bundled plan that came out as it expects."""
     plan = load_plan(bundled_plan(name), [f"driver={driver}", *sets])
-    outcome = run_plan(plan, results=results, started=STARTED, keep="history")
+    outcome = run_plan(
+        plan, RunOptions(results=results, started=STARTED, retention=Retention.HISTORIES)
+    )
     assert not {n: j for n, j in outcome.results.items() if j.exit}
     assert outcome.folder is not None
     return load_run(outcome.folder).history
@@ -43,7 +46,7 @@ def last_reads(history: History, node: str) -> list[int]:
 
 def test_reads_go_on_and_writes_stall_for_the_time_of_detection() -> None:
     plan = load_plan(ROOT / "plans/craq/craq-recovery.yaml", ["time_limit=17s"])
-    outcome = run_plan(plan, results=None, started=STARTED)
+    outcome = run_plan(plan, RunOptions(started=STARTED))
     found = outcome.results["availability"].data["without_ok"]
     assert sorted(found) == ["kill head", "kill middle", "kill tail"]
     times = Times()
@@ -71,5 +74,5 @@ def test_old_tail_that_looks_at_no_lease_is_caught() -> None:
     plan = load_plan(
         ROOT / "plans/craq/craq-old-tail.yaml", ["system.bug=old-tail-serves", "stop_on=invalid"]
     )
-    outcome = run_plan(plan, results=None, started=STARTED)
+    outcome = run_plan(plan, RunOptions(started=STARTED))
     assert outcome.results["linearizable"].verdict == "invalid"

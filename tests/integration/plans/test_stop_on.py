@@ -13,6 +13,7 @@ from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
@@ -23,7 +24,9 @@ def stopped(tmp_path: Path, driver: str = "sim") -> Path:
     plan = load_plan(
         bundled_plan("toy-split-brain"), [f"driver={driver}", "stop_on=invalid", "nemesis.0.at=1s"]
     )
-    outcome = run_plan(plan, results=tmp_path, started=STARTED, keep="history")
+    outcome = run_plan(
+        plan, RunOptions(results=tmp_path, started=STARTED, retention=Retention.HISTORIES)
+    )
     assert outcome.exit == 0 and outcome.folder is not None
     assert outcome.results["linearizable"].verdict == "invalid"
     assert "convergence" not in outcome.results
@@ -52,7 +55,7 @@ def test_a_live_run_ends_at_its_first_violation(tmp_path: Path) -> None:
 
 def test_a_run_without_a_violation_goes_on_to_its_end(tmp_path: Path) -> None:
     plan = load_plan(bundled_plan("raft-kv"), ["stop_on=invalid", "time_limit=8s"])
-    outcome = run_plan(plan, results=None, started=STARTED)
+    outcome = run_plan(plan, RunOptions(started=STARTED))
     assert outcome.stopped is None and "convergence" in outcome.results
 
 

@@ -6,7 +6,6 @@ import shutil
 import sqlite3
 import sys
 from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +20,7 @@ from weaklink.harness.drivers.process_sim.simulator import World
 from weaklink.harness.fuzz import drawn
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
@@ -136,7 +136,7 @@ def ran(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, *faults: str)
     monkeypatch.setenv("BUG", bug)
     settings = (f"nemesis=[{', '.join(faults)}]", "time_limit=2s", "rate=100", "seed=1")
     plan = load_plan(KVD, ["driver=sim", *settings])
-    return run_plan(plan, results=tmp_path, started=datetime.now(UTC)).results
+    return run_plan(plan, RunOptions(results=tmp_path)).results
 
 
 @needs_cc
@@ -175,7 +175,7 @@ CUTS = "[{fault: lose-unsynced, targets: [leader, all]}, {fault: torn-write, tar
 def test_store_passes_drawn_runs_with_power_cuts(seeds: Seeds) -> None:
     plan = load_plan(KVD, ["driver=sim", f"nemesis={CUTS}", "nemesis_interval=1s"])
     for seed in seeds(1):
-        came = run_plan(drawn([plan], seed), results=None, started=datetime.now(UTC))
+        came = run_plan(drawn([plan], seed))
         assert came.exit in (EXIT_OK, EXIT_UNKNOWN), came.failure
 
 

@@ -23,6 +23,7 @@ from weaklink.harness.drivers.process_sim.simulator import World
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 ENVIRONMENT = {"PATH": path(), "HOME": "/"}
@@ -128,7 +129,7 @@ def test_postgresql_that_is_asked_to_end_comes_back(tmp_path: Path) -> None:
     given |= {"driver": "sim", "time_limit": "5s", "rate": 5, "require": {"during_faults": 0}}
     file.write_text(yaml.safe_dump(given))
     came = run_plan(
-        build.load_plan(file), results=tmp_path, started=datetime.now(UTC), keep="wrong"
+        build.load_plan(file), RunOptions(results=tmp_path, retention=Retention.FAILURES)
     )
     assert came.exit == 0, came.notes
 
@@ -201,7 +202,9 @@ def test_statements_of_postgresql_overlap_and_do_so_again(tmp_path: Path) -> Non
 
     def run(seed: int, results: str) -> RunResult:
         now = datetime.now(UTC)
-        return run_plan(replace(races, seed=seed), results=tmp_path / results, started=now)
+        return run_plan(
+            replace(races, seed=seed), RunOptions(results=tmp_path / results, started=now)
+        )
 
     first = next(came for seed in range(8) if (came := run(seed, "one")).failure)
     wrong = [name for name, judged in first.results.items() if judged.verdict != "valid"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 STORE = """
@@ -75,13 +75,13 @@ def store(first: str = "", each: str = "", system: Any = None, **more: Any) -> P
     return build.load_plan(Path("plan.yaml"), to_run=True)
 
 
-def run(plan: Plan, keep: str = "history", lie: Lie | None = None) -> RunResult:
+def run(
+    plan: Plan, retention: Retention = Retention.HISTORIES, lie: Lie | None = None
+) -> RunResult:
     """Nothing is drawn."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("weaklink.harness.runner.run._draw", lambda *_: [])
-        return run_plan(
-            plan, results=Path("results"), started=datetime.now(UTC), keep=keep, lie=lie
-        )
+        return run_plan(plan, RunOptions(results=Path("results"), retention=retention, hook=lie))
 
 
 def log(came: RunResult, node: str = "n1") -> str:
@@ -90,7 +90,10 @@ def log(came: RunResult, node: str = "n1") -> str:
 
 
 def test_a_node_that_ends_by_itself_fails_the_run_and_a_campaign_keeps_its_log() -> None:
-    came = run(store(each="time.monotonic() < 100_001.9 or os._exit(os.write(1, b'bye'))"), "wrong")
+    came = run(
+        store(each="time.monotonic() < 100_001.9 or os._exit(os.write(1, b'bye'))"),
+        Retention.FAILURES,
+    )
     assert came.exit == 1
     assert "n1 ended by itself (exit code 3)" in str(came.results["nodes"].cause)
     assert log(came) == "bye"

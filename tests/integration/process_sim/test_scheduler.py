@@ -8,7 +8,6 @@ import os
 import sys
 from collections.abc import Mapping
 from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +23,7 @@ from weaklink.harness.fuzz.shrinker import CHOICES, with_fewer_choices
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 
 ACTORS, STEPS = 3, 4  # of each
 # Races, as the pairs of steps that have to come in this order. No other order has them.
@@ -151,7 +151,7 @@ def test_the_choices_that_a_run_keeps_give_its_history(
 
     def ran(**options: Any) -> tuple[bytes, dict[str, int]]:
         it = replace(plan, options=options, recovery=0)
-        came = run_plan(it, results=tmp_path, started=datetime.now(UTC), keep="history")
+        came = run_plan(it, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
         assert came.folder
         choices = json.loads((came.folder / "choices.json").read_text())
         return (came.folder / "history.jsonl").read_bytes(), choices

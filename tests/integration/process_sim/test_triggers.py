@@ -17,6 +17,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 # A store of one value. The broken one empties its file before it writes the new value.
@@ -80,7 +81,7 @@ def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
 def run(plan: Plan) -> tuple[RunResult, History]:
     seen: list[Any] = []
     now = datetime.now(UTC)
-    came = run_plan(plan, results=None, started=now, on_status=lambda _, ops: seen.append(ops))
+    came = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: seen.append(ops)))
     return came, History(seen[-1])
 
 

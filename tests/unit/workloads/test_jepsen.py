@@ -21,6 +21,7 @@ from weaklink.harness.history.op import Op, info, ok
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
 
 PLANS = {
@@ -95,7 +96,7 @@ def run(name: str, *sets: str) -> Mapping[str, Any]:
     """The verdicts on a run of the workload's plan, with these changes."""
     plan = load_plan(bundled_plan(PLANS[name]), sets)
     assert plan.workload.name == name
-    return run_plan(plan, results=None, started=datetime(2026, 1, 1, tzinfo=UTC)).results
+    return run_plan(plan, RunOptions(started=datetime(2026, 1, 1, tzinfo=UTC))).results
 
 
 @pytest.mark.parametrize("name", PLANS)

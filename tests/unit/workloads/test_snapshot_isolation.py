@@ -17,6 +17,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, ok
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
 
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
@@ -26,7 +27,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 def test_half_a_transfer_is_seen(bug: str, verdict: str) -> None:
     sets = ["time_limit=3s", "nemesis=[]", *([f"system.bug={bug}"] if bug else [])]
     outcome = run_plan(
-        load_plan(ROOT / "plans/raft/raft-bank.yaml", sets), results=None, started=STARTED
+        load_plan(ROOT / "plans/raft/raft-bank.yaml", sets), RunOptions(started=STARTED)
     )
     judged = outcome.results["bank"]
     assert judged.verdict == verdict, judged.cause

@@ -19,6 +19,7 @@ from weaklink.harness.history.op import Op, info, ok
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
 
 NODES = ("n1", "n2", "n3")
@@ -99,7 +100,7 @@ def test_weak_isolation_is_named_within_a_few_seeds(bug, plan, anomaly, stronges
     told = []
     for seed in range(6):
         made = load_plan(bundled_plan(plan), [bug, "time_limit=8s", f"seed={seed}"])
-        data = run_plan(made, results=None, started=STARTED).results["transactions"].data
+        data = run_plan(made, RunOptions(started=STARTED)).results["transactions"].data
         told.append((*data["names"], data["strongest"]))
         if {anomaly, strongest} <= {*told[-1]}:
             return

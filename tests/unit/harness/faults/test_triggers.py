@@ -18,6 +18,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import NOTHING, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 PROGRAM = ROOT / "docs/examples/kvd.yaml"
 RAFT = {"name": "raft", "snapshot_every": 5}
@@ -34,7 +35,7 @@ def plan(*faults: dict[str, Any], **more: Any) -> Plan:
 def history(plan: Plan) -> History:
     seen: list[Any] = []
     now = datetime.now(UTC)
-    came = run_plan(plan, results=None, started=now, on_status=lambda _, ops: seen.append(ops))
+    came = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: seen.append(ops)))
     assert came.exit == 0, came.headline
     return History(seen[-1])
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -26,6 +25,7 @@ from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import Named, Plan, dump_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import wrongs
 
@@ -38,7 +38,7 @@ FAULTS = [
 
 
 def ran(plan: Plan, folder: Path) -> History:
-    outcome = run_plan(plan, results=folder, started=datetime.now(UTC), keep="history")
+    outcome = run_plan(plan, RunOptions(results=folder, retention=Retention.HISTORIES))
     assert outcome.folder is not None
     return load_run(outcome.folder).history
 
@@ -84,9 +84,7 @@ def test_clients_see_the_same_again(tmp_path: Path) -> None:
 def first_run(plan: Plan) -> tuple[Failed, shrink._Tries]:
     """A plan's run, which has to fail, and what tries other plans for the same failure."""
     seen: list[tuple[History, Mapping[str, Result]]] = []
-    outcome = run_plan(
-        plan, results=None, started=datetime.now(UTC), on_checked=lambda *it: seen.append(it)
-    )
+    outcome = run_plan(plan, RunOptions(on_checked=lambda *it: seen.append(it)))
     wrong = wrongs(outcome.results)[0]
     first = shrink._failed(plan, *seen[0], outcome.figures, wrong)
     return first, shrink._Tries(wrong, first, longest=600)
@@ -94,9 +92,7 @@ def first_run(plan: Plan) -> tuple[Failed, shrink._Tries]:
 
 def history_of(plan: Plan) -> History:
     seen: list[History] = []
-    run_plan(
-        plan, results=None, started=datetime.now(UTC), on_checked=lambda it, _: seen.append(it)
-    )
+    run_plan(plan, RunOptions(on_checked=lambda it, _: seen.append(it)))
     return seen[0]
 
 
@@ -131,7 +127,7 @@ def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, worklo
     assert plan.recovery == first.plan.recovery
     again = tries.once(plan)
     assert again and (again.faults, again.ops) == (small.faults, small.ops)
-    correct = run_plan(replace(plan, system=Named("raft")), results=None, started=datetime.now(UTC))
+    correct = run_plan(replace(plan, system=Named("raft")))
     assert correct.exit == 0, correct.headline
 
 

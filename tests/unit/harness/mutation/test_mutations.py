@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from datetime import datetime
 from random import Random
 from typing import Any
 
@@ -29,6 +28,7 @@ from weaklink.harness.mutation.client import Believer
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
 from weaklink.workloads.external import PROGRAM
 
@@ -166,7 +166,7 @@ def simulated(name: str, options: dict[str, Any], lie: Any, seed: int) -> Iterat
         "seed": seed,
     }
     plan = load_plan(document)
-    run = run_plan(plan, results=None, started=datetime.now().astimezone(), lie=lie)
+    run = run_plan(plan, RunOptions(hook=lie))
     return (check for check, judged in run.results.items() if judged.verdict == "invalid")
 
 

@@ -21,6 +21,7 @@ from weaklink.harness.plan.schema import Logs, dump_plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.log_monitor import SMALL, Listener, logged
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems import DATABASES
 
 
@@ -153,10 +154,13 @@ def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
         ["logs.never=[role=leader]"],
     )
     started = datetime.now(UTC)
-    assert run_plan(plan, results=None, started=started).failure == (
+    assert run_plan(plan, RunOptions(started=started)).failure == (
         'raft: logs: a node logged "role=leader"'
     )
-    run = run_plan(plan, results=tmp_path, started=started, keep="failures")
+    run = run_plan(
+        plan,
+        RunOptions(results=tmp_path, started=started, retention=Retention.FAILURES_AND_UNKNOWNS),
+    )
     assert run.folder and judge_again(run.folder, None).judged["logs"] == run.results["logs"]
     for shown in ("\n".join(reasons(run.results)), (run.folder / "brief.md").read_text()):
         assert "role role=leader epoch=1" in shown and "start records=0" in shown

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.op import Op
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 COPIES = {"fault": "packet", "targets": "all", "duplicate": 0.5, "at": "1s", "for": "100ms"}
 PLAN = {"system": "toy", "workload": "register", "time_limit": "2s", "rate": 50, "recovery": 0}
@@ -18,12 +18,7 @@ PLAN = {"system": "toy", "workload": "register", "time_limit": "2s", "rate": 50,
 def late_times(**changes: Any) -> list[int]:
     """When operations began and ended in the last half second."""
     seen: list[Sequence[Op]] = []
-    run_plan(
-        load_plan(PLAN | changes),
-        results=None,
-        started=datetime.now(UTC),
-        on_status=lambda _, ops: seen.append(ops),
-    )
+    run_plan(load_plan(PLAN | changes), RunOptions(on_status=lambda _, ops: seen.append(ops)))
     return [op.time for op in seen[0] if op.is_client and 1.5 * SECOND < op.time < 2 * SECOND]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +12,7 @@ from weaklink.harness import report
 from weaklink.harness.cli.commands.report import redraw
 from weaklink.harness.runner import run
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.causal_trace import Step, load_trail
 from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.raft import Raft
@@ -27,7 +27,7 @@ FORGETS = {
 
 def ran(folder: Path, **words: Any) -> RunResult:
     plan = {"workload": "register", "time_limit": "1.5s", "recovery": "0s", "rate": 20, **words}
-    return run.run_plan(load_plan(plan), results=folder, started=datetime.now(UTC))
+    return run.run_plan(load_plan(plan), RunOptions(results=folder))
 
 
 def steps_of(outcome: RunResult) -> tuple[Step, ...]:

@@ -1,0 +1,74 @@
+"""Options that control how a plan is run and what is saved, as opposed to what it tests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from datetime import datetime
+from enum import StrEnum
+from pathlib import Path
+
+from msgspec import Struct
+
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.checker import Result
+from weaklink.harness.contracts.driver import Status
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
+from weaklink.harness.mutation.client import Lie
+
+OnStatus = Callable[[Status, Sequence[Op]], None]
+
+
+class Retention(StrEnum):
+    """Which runs are saved in the results directory.
+
+    Attributes:
+        ALL: Save every run, with a report.
+        HISTORIES: Save every run, but write a report only if it does not pass.
+        FAILURES_AND_UNKNOWNS: Save only runs that fail or have an unknown verdict.
+        FAILURES: Save only runs that fail. An unknown verdict counts as passing.
+        NONE: Save nothing. Real processes still have a directory while they run.
+    """
+
+    ALL = "all"
+    HISTORIES = "histories"
+    FAILURES_AND_UNKNOWNS = "failures-and-unknowns"
+    FAILURES = "failures"
+    NONE = "none"
+
+    @property
+    def depends_on_result(self) -> bool:
+        """Whether the result of a run decides if it is saved."""
+        return self in (Retention.FAILURES_AND_UNKNOWNS, Retention.FAILURES)
+
+    @property
+    def passing_exit_codes(self) -> tuple[int, ...]:
+        """The exit codes of runs that count as passing."""
+        return (EXIT_OK, EXIT_UNKNOWN) if self is Retention.FAILURES else (EXIT_OK,)
+
+
+class RunOptions(Struct, frozen=True, kw_only=True):
+    """How to execute one run of a plan.
+
+    Attributes:
+        results: The results directory. None saves nothing.
+        retention: Which runs to save there.
+        known_failures: Signatures of failures that were already reported. Such a run gets no
+            report, and may be discarded if its seed reproduces it.
+        command: The command that reproduces the run.
+        started: The start time to record, with a time zone. None means now.
+        hook: Changes the driver's setup, for example to inject a mutation. Checkers do not see it.
+        on_status: Called several times a second with the status and all operations so far.
+        on_directory: Called with the run's directory as soon as it exists.
+        on_checked: Called with the history and the complete result of each checker.
+    """
+
+    results: Path | None = None
+    retention: Retention = Retention.ALL
+    known_failures: Collection[str] = ()
+    command: str = ""
+    started: datetime | None = None
+    hook: Lie | None = None
+    on_status: OnStatus | None = None
+    on_directory: Callable[[Path], None] | None = None
+    on_checked: Callable[[History, Mapping[str, Result]], None] | None = None
