@@ -77,6 +77,18 @@ def moment(when: str | date) -> Nanos:
     return int(found.replace(tzinfo=found.tzinfo or UTC).timestamp()) * SECOND
 
 
+def serialize_duration(time: Nanos) -> str:
+    """Format a duration so that `duration` parses it back to the same number of nanoseconds.
+
+    >>> [serialize_duration(time) for time in (20_000_000_000, 1_500_000_000, 1_234)]
+    ['20s', '1500ms', '1234ns']
+    """
+    for unit, size in (("s", SECOND), ("ms", MS), ("us", US)):
+        if time % size == 0:
+            return f"{time // size}{unit}"
+    return f"{time}ns"
+
+
 def _bounded(time: float, text: str | float) -> Nanos:
     if time > _LONGEST:
         raise ValueError(f"too long: {text!r}")

@@ -38,6 +38,10 @@ class PlanError(UserError):
         return type(self), (self.mistakes,)
 
 
+class PlanDeprecationWarning(FutureWarning):
+    """A plan or an override uses a deprecated spelling."""
+
+
 class HistoryError(UserError):
     """A history that cannot be read; names file and line."""
 

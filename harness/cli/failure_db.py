@@ -77,7 +77,7 @@ def _plan_of(path: Path) -> Plan | None:
     if not path.is_file():  # whoever deletes a run has no more use for it
         return None
     try:
-        return load_plan(path, ["test_count=1"], to_run=True)
+        return load_plan(path, ["test_count=1"], to_run=True, is_saved=True)
     except PlanError as error:
         say(f"{path} is no plan any more: {error}", err=True)
         return None

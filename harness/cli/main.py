@@ -688,9 +688,11 @@ def _run(arguments: Sequence[str] | None) -> int:
         words = list(sys.argv[1:] if arguments is None else arguments)
         with command.make_context("weaklink", words) as context:
             from weaklink.checker.base.budget import tell_compiling
+            from weaklink.harness.cli.terminal import print_plan_warnings
 
             tell_compiling(_say_compiling)
-            code = command.invoke(context)
+            with print_plan_warnings():
+                code = command.invoke(context)
         sys.stdout.flush()
         return code if isinstance(code, int) else 0
     except typer.Exit as end:

@@ -7,7 +7,8 @@ import json
 import sys
 import threading
 import traceback
-from collections.abc import Sequence
+import warnings
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -15,7 +16,7 @@ from typing import Any
 import msgspec
 import typer
 
-from weaklink.harness.base.errors import UserError, raised_at, shortened
+from weaklink.harness.base.errors import PlanDeprecationWarning, UserError, raised_at, shortened
 from weaklink.harness.base.file_names import LOG
 from weaklink.harness.history.formatting import visible
 from weaklink.harness.store.run_directory import ask_inside
@@ -30,6 +31,24 @@ def say(text: str, *, err: bool = False, colour: str = "") -> None:
     if colour:
         first = typer.style(first, fg=colour, bold=True)
     typer.echo("\n".join([first, *rest]), err=err)
+
+
+@contextlib.contextmanager
+def print_plan_warnings() -> Iterator[None]:
+    """Print each distinct PlanDeprecationWarning once, as one line on standard error."""
+    printed: set[str] = set()
+    show_other = warnings.showwarning
+
+    def show(message: Warning | str, category: type[Warning], *args: Any, **kwargs: Any) -> None:
+        if not issubclass(category, PlanDeprecationWarning):
+            show_other(message, category, *args, **kwargs)
+        elif str(message) not in printed:
+            printed.add(str(message))
+            say(f"warning: {message}", err=True)
+
+    with warnings.catch_warnings(action="always", category=PlanDeprecationWarning):
+        warnings.showwarning = show
+        yield
 
 
 def say_json(value: Any) -> None:

@@ -9,12 +9,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, SECOND, US
+from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
-from weaklink.harness.plan.schema import SERVICES, Named, Plan, Witnesses, exact
+from weaklink.harness.plan.schema import SERVICES, Named, Plan, Witnesses
 from weaklink.harness.plan.tunables import own_name
 from weaklink.harness.runner import build
 
@@ -149,7 +149,7 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and
     links; a closer look at the invariants."""
     settings = {**build.settings_of(plan), **plan.tune}
-    skew = exact(round(between(rng, 100, 10_000)) * MS)
+    skew = serialize_duration(round(between(rng, 100, 10_000)) * MS)
     drawn: dict[str, Any] = {}
     if not is_own(plan.system.name):
         allowed = float(settings.get("drift", 0))  # between two clocks
@@ -158,7 +158,7 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     shortest = min([SECOND, *boundary_values.own_times(plan, settings)]) / US
     # In that time, a disk has to get through the requests of all clients.
     for name, most in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
-        drawn[name] = exact(round(between(rng, 50, min(most, 10_000))) * US)
+        drawn[name] = serialize_duration(round(between(rng, 50, min(most, 10_000))) * US)
     chosen = {n: it for n, it in drawn.items() if (n == "skew" or rng.random() < 0.5) and it}
     return replace(plan, options={**plan.options, **chosen})
 

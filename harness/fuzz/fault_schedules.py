@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.analysis.fault_intervals import LEADING
-from weaklink.harness.base.durations import MS, US, duration
+from weaklink.harness.base.durations import MS, US, duration, serialize_duration
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.contracts.nemesis import REPLACE, THAT_NODE
 from weaklink.harness.contracts.system import System, everyone
@@ -16,7 +16,7 @@ from weaklink.harness.faults.triggers import moments_of, rare_moments
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
 from weaklink.harness.plan.option_parsers import SCHEDULE
-from weaklink.harness.plan.schema import Named, Plan, exact
+from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.validation import fault_kind
 
@@ -123,7 +123,7 @@ class Faults:
         return self._always(delay=_ms(delay), jitter=_ms(delay), clients=False)
 
     def _always(self, **behaviour: Any) -> Named:
-        times = {"at": "1ms", "for": exact(self._plan.time_limit)}
+        times = {"at": "1ms", "for": serialize_duration(self._plan.time_limit)}
         return Named("packet", {"targets": "all", **behaviour, **times})
 
     def _usual_one(self, name: str) -> Named:
@@ -184,13 +184,15 @@ class Faults:
 
     def _at_a_moment(self, lasts: float) -> dict[str, Any]:
         rng, built = self._rng, self._built
-        sync = duration(self._plan.options.get("fsync", exact(Options().fsync)))  # of one write
+        sync = duration(
+            self._plan.options.get("fsync", serialize_duration(Options().fsync))
+        )  # of one write
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)
         )
         there = {"targets": THAT_NODE} if rng.random() < 0.6 else {}
         gaps = {"interval": _ms(lasts * between(rng, 0.3, 3))} if rng.random() < 0.5 else {}
-        when = {"when": rng.choice(moments_of(built)), "after": exact(after)}
+        when = {"when": rng.choice(moments_of(built)), "after": serialize_duration(after)}
         return {**when, "for": _ms(lasts), **there, **gaps}
 
     def _span(self, low: float, high: float) -> float:
@@ -212,4 +214,4 @@ def _apart(built: System, rng: Random) -> str | dict[str, list[str]]:
 
 
 def _ms(time: float) -> str:
-    return exact(round(time) * MS)
+    return serialize_duration(round(time) * MS)

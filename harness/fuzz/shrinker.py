@@ -26,7 +26,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import LEADING
-from weaklink.harness.base.durations import MS, SECOND, US, Nanos, duration
+from weaklink.harness.base.durations import MS, SECOND, US, Nanos, duration, serialize_duration
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.faults.triggers import OF_PROGRAMS, moments, verb_of
 from weaklink.harness.fuzz import STEADY
@@ -35,15 +35,7 @@ from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.plan.option_parsers import SCHEDULE
-from weaklink.harness.plan.schema import (
-    NOTHING,
-    Listed,
-    Named,
-    Plan,
-    Witnesses,
-    exact,
-    package_names,
-)
+from weaklink.harness.plan.schema import NOTHING, Listed, Named, Plan, Witnesses, package_names
 from weaklink.harness.runner import build
 
 SHORTEST = SECOND // 2
@@ -380,7 +372,10 @@ def _joined(run: Failed, misses: int, rng: Random) -> Plan | None:
     begin, end = min(map(_begins, parts)), max(map(_ends, parts))
     if end - begin > max(JOINED, *(_ends(it) - _begins(it) for it in parts)):
         return None
-    long = Named(one.name, {**one.options, "at": exact(begin), "for": exact(end - begin)})
+    long = Named(
+        one.name,
+        {**one.options, "at": serialize_duration(begin), "for": serialize_duration(end - begin)},
+    )
     rest = [fault for fault in faults if fault not in parts]
     return replace(run.plan, nemesis=tuple(sorted((*rest, long), key=_begins)))
 
@@ -477,11 +472,15 @@ def _retimed(plan: Plan, new: Callable[[Nanos], Nanos]) -> Plan:
     def moved(fault: Named) -> Named:
         at = new(_begins(fault))
         if "from" in fault.options:
-            return Named(fault.name, {**fault.options, "from": exact(at)})
+            return Named(fault.name, {**fault.options, "from": serialize_duration(at)})
         if "at" not in fault.options:
             return fault
-        lasts = {"for": exact(max(MS, new(_ends(fault)) - at))} if "for" in fault.options else {}
-        return Named(fault.name, {**fault.options, "at": exact(at), **lasts})
+        lasts = (
+            {"for": serialize_duration(max(MS, new(_ends(fault)) - at))}
+            if "for" in fault.options
+            else {}
+        )
+        return Named(fault.name, {**fault.options, "at": serialize_duration(at), **lasts})
 
     ops = plan.ops and tuple(replace(op, at=new(op.at)) for op in plan.ops)
     return replace(plan, nemesis=tuple(map(moved, plan.nemesis)), ops=ops)
@@ -571,7 +570,7 @@ def _fault(
     entry: Named, lasted: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
 ) -> tuple[Nanos, Named]:
     asked, done, targets = lasted
-    times = {"at": exact(asked), "for": exact(max(1, end - done))}
+    times = {"at": serialize_duration(asked), "for": serialize_duration(max(1, end - done))}
     kept = {k: v for k, v in entry.options.items() if k not in SCHEDULE | {"targets"}}
     return asked, Named(entry.name, kept | targets | ({} if "from" in targets else times))
 
@@ -582,7 +581,10 @@ def _same_moment(entry: Named, came: Nanos | None) -> dict[str, Any]:
     if came is None or not any(verb_of(one) in OF_PROGRAMS for one in moments(entry.options)):
         return {}
     kept = {name: it for name, it in entry.options.items() if name in ("when", "after", "for")}
-    return {**kept, "from": exact(max(0, came - US))}  # it may come a nanosecond sooner
+    return {
+        **kept,
+        "from": serialize_duration(max(0, came - US)),
+    }  # it may come a nanosecond sooner
 
 
 def _targets(entry: Named, report: dict[str, Any]) -> dict[str, Any]:

@@ -22,6 +22,8 @@ from weaklink.harness.base.errors import PlanError, UserError, nearest
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.history.formatting import listed
+from weaklink.harness.plan.rename_rules import Renamer
+from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import (
     ALONE,
     OPERATIONS,
@@ -87,6 +89,7 @@ class Draft(NamedTuple):
     plan: Plan | None
     tree: Tree
     mistakes: list[Mistake]
+    warnings: list[str]
 
     def finished(self) -> Plan:
         """The plan; raises PlanError with every mistake, each with its line."""
@@ -122,9 +125,13 @@ def draft(
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
         file = (path or Path()).parent / system.value
         tree.value["system"] = parse(file, environ, mistakes)
-    for change in overrides:
-        override(tree, _as_override(change), environ, mistakes)
-    return Draft(read(tree, path, mistakes), tree, mistakes)
+    tree.record_paths()
+    renamer = Renamer(RENAMES, tree, mistakes)
+    renamer.apply()
+    for change in map(_as_override, overrides):
+        override(tree, change, environ, mistakes)
+        renamer.apply(Place(change.flag))
+    return Draft(read(tree, path, mistakes), tree, mistakes, renamer.warnings)
 
 
 def _as_override(change: str | Override) -> Override:

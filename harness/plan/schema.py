@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import UNSET, Struct, to_builtins
 from msgspec.structs import asdict, fields
 
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.history.op import Op, invoke
 
@@ -187,7 +187,7 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
             del document[key]
     document["logs"] = to_builtins(plan.logs)
     for key in ("nemesis_interval", "time_limit", "recovery"):
-        document[key] = exact(document[key])
+        document[key] = serialize_duration(document[key])
     document["costs"] = _costs(plan.costs)
     for field in fields(Plan) if is_short else ():
         default = field.default_factory() if callable(field.default_factory) else field.default
@@ -197,7 +197,7 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     document = _plain(document, plan.variables)
     document.pop("ops", None)
     if plan.ops is not None:  # last, and one a line
-        ops = ({**to_builtins(op), "at": exact(op.at)} for op in plan.ops)
+        ops = ({**to_builtins(op), "at": serialize_duration(op.at)} for op in plan.ops)
         document["ops"] = [_Line(_plain(op, {})) for op in ops]
 
     class Dumper(yaml.SafeDumper):
@@ -219,25 +219,14 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
 
 def _costs(costs: Costs) -> dict[str, Any]:
     """As a plan writes them."""
-    document: dict[str, Any] = {kind: exact(cost) for kind, cost in costs.receive.items()}
+    document: dict[str, Any] = {
+        kind: serialize_duration(cost) for kind, cost in costs.receive.items()
+    }
     if costs.send:
-        document["send"] = {kind: exact(cost) for kind, cost in costs.send.items()}
+        document["send"] = {kind: serialize_duration(cost) for kind, cost in costs.send.items()}
     if costs.nodes:
         document["nodes"] = dict(costs.nodes)
     return document
-
-
-def exact(time: Nanos) -> str:
-    """A duration as text that `duration` reads back to the same ns.
-
-    >>> exact(20_000_000_000), exact(1_500_000_000), exact(1_234)
-    ('20s', '1500ms', '1234ns')
-    """
-    units = (("s", SECOND), ("ms", 1_000_000), ("us", 1_000))
-    for unit, size in units:
-        if time % size == 0:
-            return f"{time // size}{unit}"
-    return f"{time}ns"
 
 
 def lasting(field: str) -> str:

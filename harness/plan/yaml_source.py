@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.options import OptionCode, OptionPath, format_path
 from weaklink.harness.contracts.system import name_of
 
 if TYPE_CHECKING:
@@ -53,12 +54,50 @@ class AsWritten(Mapping[str, str]):
 
 
 class Tree(Struct):
-    """A value and its place: a scalar, a list of Trees or a dict of Trees. An entry of a mapping
-    has the place of its key. `written` is the text of a scalar that has variables; else empty."""
+    """A YAML node and its source location.
+
+    Attributes:
+        value: A scalar, a list of nodes or a dict of nodes.
+        place: Where the node was written. An entry of a mapping has the location of its key.
+        written: The text of a scalar before its variables were expanded. Empty if it has none.
+        path: The path at which the user wrote the node. It does not change when keys are renamed.
+            None for a node that a rename rule created.
+        is_implicit: Whether this is a mapping that `--set a.b=1` created only to hold `b`.
+    """
 
     value: Any
     place: Place
     written: str = ""
+    path: OptionPath | None = None
+    is_implicit: bool = False
+
+    def children(self) -> list[tuple[str | int, Tree]]:
+        """Return the entries of a mapping or a list, each with its key or index."""
+        if isinstance(self.value, dict):
+            return list(self.value.items())
+        return list(enumerate(self.value)) if isinstance(self.value, list) else []
+
+    def child(self, key: str | int) -> Tree | None:
+        """Return the entry with this key or index, if there is one."""
+        return next((node for it, node in self.children() if str(it) == str(key)), None)
+
+    def record_paths(self, path: OptionPath = ()) -> None:
+        """Set `path` on this node and on all nodes below it."""
+        self.path = path
+        for key, node in self.children():
+            node.record_paths((*path, key))
+
+    def issue(self, path: OptionPath, message: str, code: OptionCode) -> Mistake:
+        """Locate a problem, given by its path in current key names, in what the user wrote."""
+        node, written_path = self, path
+        for depth, key in enumerate(path, 1):
+            if (child := node.child(key)) is None:
+                break
+            node = child
+            if node.path is not None:
+                written_path = (*node.path, *path[depth:])
+        message = as_written(message, node.variables())
+        return Mistake(node.place, format_path(written_path), message, code)
 
     def plain(self) -> Any:
         """The value without the places of its parts."""
@@ -84,7 +123,8 @@ class Tree(Struct):
     def hidden(self, mistake: Mistake) -> Mistake:
         """The mistake without the values of variables in its field."""
         variables = self.nearest(mistake.field).variables()
-        return Mistake(mistake.place, mistake.field, as_written(mistake.what, variables))
+        what = as_written(mistake.what, variables)
+        return Mistake(mistake.place, mistake.field, what, mistake.code)
 
     def find(self, field: str) -> Place:
         """The place of a dotted field, or of the nearest thing around it that was written."""
@@ -94,7 +134,7 @@ class Tree(Struct):
         """The value of a dotted field, or the nearest value around it that the plan has."""
         here = self
         for part in field.split(".") if field else ():
-            child = _child(here, part)
+            child = here.child(part)
             if child is None:
                 break
             here = child
@@ -138,6 +178,7 @@ class Mistake(Struct, frozen=True):
     place: Place
     field: str
     what: str
+    code: OptionCode = OptionCode.INVALID_VALUE
 
     def __str__(self) -> str:
         return ": ".join(part for part in (str(self.place), self.field, self.what) if part)
@@ -237,6 +278,7 @@ def override(
         mistakes.append(Mistake(place, change.field, f"not a YAML value: {what}"))
         return
     new = Tree(None, place) if value is None else Tree(value.value, place, value.written)
+    new.record_paths(tuple(change.field.split(".")))
     problem = _put(tree, change.field.split("."), new, place)
     if problem:
         mistakes.append(Mistake(place, change.field, problem))
@@ -258,7 +300,8 @@ def _put(tree: Tree, parts: list[str], new: Tree, place: Place) -> str | None:
         elif isinstance(here.value, dict):
             if last:
                 here.value[part] = new
-            here = here.value.setdefault(part, Tree(None, place))
+            implicit = Tree(None, place, path=tuple(parts[: i + 1]), is_implicit=True)
+            here = here.value.setdefault(part, implicit)
         else:
             return f"{'.'.join(parts[:i])} is {kind(here.value)}, which has nothing inside"
     return None
@@ -270,19 +313,9 @@ def _open_up(here: Tree, path: list[str]) -> None:
     if here.value is None:
         here.value = [] if path == ["nemesis"] else {}
     elif isinstance(here.value, str) and path in (["system"], ["workload"]):
-        here.value = {"name": Tree(here.value, here.place)}
+        here.value = {"name": Tree(here.value, here.place, path=here.path)}
     elif isinstance(here.value, str) and len(path) == 2 and path[0] == "nemesis":
-        here.value = {"fault": Tree(here.value, here.place)}
-
-
-def _child(tree: Tree, part: str) -> Tree | None:
-    if isinstance(tree.value, dict):
-        child: Tree | None = tree.value.get(part)
-        return child
-    if isinstance(tree.value, list) and part.isdecimal() and int(part) < len(tree.value):
-        entry: Tree = tree.value[int(part)]
-        return entry
-    return None
+        here.value = {"fault": Tree(here.value, here.place, path=here.path)}
 
 
 def _text(path: Path) -> str:

@@ -6,6 +6,7 @@ A plan is validated by building it. `_parts` builds each part once and notes eve
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
@@ -20,7 +21,21 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import PlanError, UserError, WeaklinkError, nearest, raised_at
+from weaklink.harness.base.errors import (
+    PlanDeprecationWarning,
+    PlanError,
+    UserError,
+    WeaklinkError,
+    nearest,
+    raised_at,
+)
+from weaklink.harness.base.options import (
+    OptionErrors,
+    convert_options,
+    default_options,
+    format_path,
+    options_type,
+)
 from weaklink.harness.base.plugins import of_checkout, own
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.checker import Checker, Online
@@ -99,6 +114,9 @@ class _Parts(Struct):
         """The part that `make` builds; None, and a mistake, where it cannot be built."""
         try:
             return make()
+        except OptionErrors as errors:
+            self.mistakes += [(format_path(e.path), e.message) for e in errors.under(field).errors]
+            return None
         except WeaklinkError as error:
             self.mistakes.append(_pointed(field, str(error), options))
             return None
@@ -109,18 +127,22 @@ def load_plan(
     overrides: Sequence[str | Override] = (),
     *,
     to_run: bool = False,
+    is_saved: bool = False,
 ) -> Plan:
     """The plan in a YAML file or in a mapping, with overrides such as "system.bug=x".
 
     `name` defaults to the file's stem; `${NAME}` is taken from the environment. Nothing that the
     file names is imported, unless it is `to_run`: then the user's own parts are validated too, and
     the plan keeps what was built for its first run. Raises PlanError with every mistake, each with
-    its line: `plans/x.yaml:12: workload.rate: expected a number, got ..`.
+    its line: `plans/x.yaml:12: workload.rate: expected a number, got ..`. Old keys give a
+    PlanDeprecationWarning, unless the plan `is_saved` in a results directory.
     """
     from weaklink.harness.plan.parser import draft  # which nodes, that import this file, never need
     from weaklink.harness.plan.yaml_source import Mistake
 
     drafted = draft(plan, overrides)
+    for warning in () if is_saved else drafted.warnings:
+        warnings.warn(warning, PlanDeprecationWarning, stacklevel=2)
     if drafted.plan is not None:
         parts = _parts(drafted.plan, to_run=to_run)
         wrong = {mistake.field for mistake in drafted.mistakes}  # of which nothing more is said
@@ -332,7 +354,8 @@ def system(spec: SystemSpec, *, is_given: bool = False) -> System:
     make = _own(f"system {spec.name!r}", where, is_given=is_given)
     taken = {k: v for k, v in signature(make).parameters.items() if k != "nodes"}
     takes_any = any(v.kind is Parameter.VAR_KEYWORD for v in taken.values())
-    for option, value in spec.options.items():
+    is_typed = options_type(make) is not None
+    for option, value in () if is_typed else spec.options.items():
         if option not in taken and not takes_any:
             options = {*taken, *(("bug",) if spec.name in BUGS else ())}
             hint = nearest(option, options) if options else "it takes none"
@@ -340,7 +363,9 @@ def system(spec: SystemSpec, *, is_given: bool = False) -> System:
         if option in taken and (wrong := _unlike(value, taken[option])):
             raise UserError(f"system {spec.name!r}: {option}: {wrong}")
     try:
-        built: System = make(nodes=spec.nodes, **spec.options)
+        built: System = make(nodes=spec.nodes, **_arguments(make, spec.options))
+    except OptionErrors:
+        raise
     except (TypeError, ValueError) as error:
         what = str(error)  # of a duration it names the value, and not the option
         named = next((o for o, v in spec.options.items() if f": {v!r} (" in what), "")
@@ -361,6 +386,12 @@ def system(spec: SystemSpec, *, is_given: bool = False) -> System:
     if is_own(spec.name) and foreign(built) is None and not speaks(built):
         _check_types(spec.name, built)
     return built
+
+
+def _arguments(factory: Callable[..., object], options: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a factory's keyword arguments: its option struct if it declares one, else the keys."""
+    cls = options_type(factory)
+    return options if cls is None else {"options": convert_options(cls, options)}
 
 
 def _check_types(name: str, system: System) -> None:
@@ -498,9 +529,12 @@ def workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
         options.pop("service", None)  # which says who clients turn to, not what they do
     bug = options.pop("bug", None) if name in BUGS else None
     try:
-        built = known[name](nodes=nodes, rng=stream(plan.seed, "workload"), **options)
+        arguments = _arguments(known[name], options)
+        built = known[name](nodes=nodes, rng=stream(plan.seed, "workload"), **arguments)
         if bug is None:
             return built
+    except OptionErrors:
+        raise
     except (TypeError, ValueError) as error:
         raise UserError(f"workload {name!r}: {error}") from error
     bugs = recipe_variants(name)
@@ -520,7 +554,9 @@ def _own_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
     whose = f"workload {name!r}"
     make = _own(whose, name)
     try:
-        built = make(nodes=nodes, rng=stream(plan.seed, "workload"), **options)
+        built = make(nodes=nodes, rng=stream(plan.seed, "workload"), **_arguments(make, options))
+    except OptionErrors:
+        raise
     except Exception as error:
         raise _broke(whose, error) from error
     if not isinstance(built, Workload):
@@ -624,9 +660,12 @@ def _defaults(plan: Plan, name: str) -> Mapping[str, Any]:
 
     where = name if is_own(name) and name == plan.system.name else (REGISTRY | DATABASES).get(name)
     try:
-        taken = signature(_own(name, where)).parameters if where else {}
+        factory = _own(name, where) if where else None
     except UserError:  # which is said when it is built
         return {}
+    if factory and (cls := options_type(factory)):
+        return default_options(cls)
+    taken = signature(factory).parameters if factory else {}
     return {option: it.default for option, it in taken.items() if option != "nodes"}
 
 
@@ -679,6 +718,8 @@ def _package(plan: Plan, fault: Named, place: int, name: str) -> Package:
     try:
         rng = stream(plan.seed, f"nemesis/{place}")
         return make(fault.options, rng, plan.nemesis_interval, name)
+    except OptionErrors:
+        raise
     except (TypeError, ValueError) as error:
         raise UserError(f"{fault.name}: {error}") from error
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 
+from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import VALID
@@ -28,7 +29,7 @@ from weaklink.harness.contracts.stdio_node import speaks
 from weaklink.harness.contracts.system import System, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import moments, why_never
-from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan, exact
+from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan
 
 Mistakes = Iterator[tuple[str, str]]
 
@@ -122,7 +123,7 @@ def _of_ops(plan: Plan, load: Workload, system: System | None) -> Mistakes:
     is_ours = not is_own(plan.workload.name) and plan.workload.name != OPERATIONS
     for op in ops if is_ours else ():
         if what := _misshapen(op):
-            yield "ops", f"the {op.f} at {exact(op.at)}: {what}"
+            yield "ops", f"the {op.f} at {serialize_duration(op.at)}: {what}"
     if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
         yield "ops", f"client {last} takes a concurrency of {last + 1}: they count from 0"
     known = everyone(system) if system else ()

@@ -158,7 +158,7 @@ def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> i
     same, byte for byte; where it is not, the exit code is at least 1. Where a `node` is given,
     somebody looks at its program at this moment of the run."""
     folder = plan_loader.run_folder(name, results or Path("results"))
-    plan = load_plan(folder / "plan.yaml", ["test_count=1"], to_run=True)
+    plan = load_plan(folder / "plan.yaml", ["test_count=1"], to_run=True, is_saved=True)
     if node:
         plan = replace(plan, debug=_to_debug(plan, node, at))
     flags = Flags(results=results or plan_loader.results_of(folder))

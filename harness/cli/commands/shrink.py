@@ -114,7 +114,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     than the first, and no more operations. None where there is no such plan."""
     begun, seconds = time.monotonic(), limit / SECOND
     stored = load_run(folder)
-    plan = build.load_plan(folder / "plan.yaml", to_run=True)
+    plan = build.load_plan(folder / "plan.yaml", to_run=True, is_saved=True)
     looked, wrong = _shown(folder, plan, stored.results.get("results", {}))
     took = stored.results.get("duration_s", 0.0)
     if plan.driver == "live":  # some time is for the runs of the smallest plan

@@ -1,0 +1,757 @@
+"""Typed options: declare them as a struct, and convert plain YAML data to it.
+
+A component declares its options as one subclass of `Options`. The annotations drive validation
+(`convert_options`), serialization (`dump_options`) and the JSON Schema of plans. They may use
+`bool`, `int`, `float`, `str`, `None`, `UnsetType`, `Any`, `Literal`, enums, unions, lists, tuples,
+sets, mappings, nested `Options`, msgspec `Meta` constraints and the annotated types defined here.
+
+`msgspec.convert` is not enough here: it stops at the first error, reports the location only as
+text, and rejects unions of untagged structs.
+"""
+
+from __future__ import annotations
+
+import inspect
+import math
+import operator
+import re
+import sys
+from collections import abc
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import Enum, StrEnum
+from functools import cache, partial
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NamedTuple,
+    TypeVar,
+    Union,
+    dataclass_transform,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+from msgspec import NODEFAULT, UNSET, Meta, Struct, StructMeta, UnsetType, field
+
+from weaklink.harness.base.durations import MS, Nanos, duration, serialize_duration
+from weaklink.harness.base.errors import UserError, nearest
+
+T = TypeVar("T")
+S = TypeVar("S", bound=Struct)
+OptionPath = tuple[str | int, ...]
+
+
+class OptionCode(StrEnum):
+    """The stable code of a problem in a plan."""
+
+    UNKNOWN_KEY = "unknown-key"
+    MISSING_KEY = "missing-key"
+    DUPLICATE_KEY = "duplicate-key"
+    REMOVED_OPTION = "removed-option"
+    WRONG_TYPE = "wrong-type"
+    OUT_OF_RANGE = "out-of-range"
+    INVALID_VALUE = "invalid-value"
+    UNKNOWN_NAME = "unknown-name"  # No such system, workload, fault, checker, node or service.
+    CONFLICT = "conflict"  # Options that are valid alone cannot be combined.
+    UNSUPPORTED = "unsupported"  # The system or driver lacks a capability.
+    PLUGIN_FAILED = "plugin-failed"  # A `module:name` could not be imported or built.
+    UNSET_VARIABLE = "unset-variable"
+    INVALID_YAML = "invalid-yaml"
+    UNREADABLE_FILE = "unreadable-file"
+
+
+class OptionErrors(UserError, ValueError):
+    """One or more invalid options. Catching this class also catches a single `OptionError`."""
+
+    def __init__(self, errors: Iterable[OptionError]) -> None:
+        self.errors = tuple(errors)
+        super().__init__("\n".join(map(str, self.errors)))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.errors,)
+
+    def under(self, *prefix: str | int) -> OptionErrors:
+        """Return the same errors with `prefix` prepended to each path."""
+        return OptionErrors(OptionError((*prefix, *e.path), e.message, e.code) for e in self.errors)
+
+
+class OptionError(OptionErrors):
+    """One invalid option.
+
+    Attributes:
+        path: The keys and list indexes that lead to the option. Empty for the component itself.
+        message: What is wrong. It does not repeat the path.
+        code: The kind of problem.
+    """
+
+    def __init__(
+        self, path: Sequence[str | int], message: str, code: OptionCode = OptionCode.INVALID_VALUE
+    ) -> None:
+        self.path: OptionPath = (path,) if isinstance(path, str) else tuple(path)
+        self.message = message
+        self.code = code
+        super().__init__([self])
+
+    def __str__(self) -> str:
+        return f"{format_path(self.path)}: {self.message}" if self.path else self.message
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.path, self.message, self.code)
+
+
+def format_path(path: OptionPath) -> str:
+    """Join a path with dots, as `--set` spells it."""
+    return ".".join(map(str, path))
+
+
+class _KeywordOnly(StructMeta):
+    """Applies `kw_only` to every subclass; msgspec does not inherit that setting."""
+
+    def __new__(
+        mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **config: Any
+    ) -> _KeywordOnly:
+        config.setdefault("kw_only", True)
+        return super().__new__(mcs, name, bases, namespace, **config)
+
+
+@dataclass_transform(kw_only_default=True, frozen_default=True, field_specifiers=(field,))
+class Options(Struct, metaclass=_KeywordOnly, frozen=True, forbid_unknown_fields=True):
+    """Base class of option structs. Subclasses are frozen and keyword-only.
+
+    Describe each field in an `Attributes:` section of the docstring; the JSON Schema quotes it.
+    Checks across fields belong in `__post_init__`, which raises `OptionError`.
+    """
+
+
+class Scalar:
+    """A custom type, used as `Annotated[T, Scalar(...)]`.
+
+    Args:
+        expected: What the user should write, such as "a duration such as 10s".
+        schema: The JSON Schema of the written form. Values that do not have its `type`, if it has
+            one, are rejected before `parse` is called. Lists and mappings are allowed as types.
+        parse: Converts the written form to `T`. Raises ValueError or OptionError.
+        dump: The inverse of `parse`. By default the value is written as it is.
+    """
+
+    def __init__(
+        self,
+        expected: str,
+        schema: Mapping[str, Any],
+        parse: Callable[[Any], Any],
+        dump: Callable[[Any], Any] = lambda value: value,
+    ) -> None:
+        self.expected = expected
+        self.schema = schema
+        self.parse = parse
+        self.dump = dump
+
+
+class Marker(Enum):
+    """Annotations that change how a list or a mapping is written."""
+
+    ONE_OR_MANY = "one-or-many"
+    EXTRA_KEYS = "extra-keys"
+
+
+def _parse_duration(minimum: Nanos, value: str | float) -> Nanos:
+    if not isinstance(value, str) and value < 0:
+        raise OptionError((), f"expected 0 or more, got {value!r}", OptionCode.OUT_OF_RANGE)
+    nanos = duration(value)
+    if nanos < minimum:
+        bound = "more than 0" if minimum == 1 else f"at least {serialize_duration(minimum)}"
+        raise OptionError((), f"expected {bound}, got {value!r}", OptionCode.OUT_OF_RANGE)
+    return nanos
+
+
+def _parse_signed_duration(value: str | float) -> Nanos:
+    if isinstance(value, str) and value.strip().startswith("-"):
+        return -_parse_duration(MS, value.strip()[1:])
+    if not isinstance(value, str) and value < 0:
+        return -_parse_duration(MS, -value)
+    return _parse_duration(MS, value)
+
+
+DURATION_PATTERN = r"(\s*\d+(\.\d+)?\s*(ns|us|ms|s|m|h))+\s*"
+
+
+def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: float) -> Scalar:
+    schema = {"type": ["string", "number"], "pattern": f"^{sign}{DURATION_PATTERN}$", **bounds}
+    return Scalar("a duration such as 10s", schema, parse, serialize_duration)
+
+
+# Durations are written as "10s" or as a number of seconds, and are held as integer nanoseconds.
+Duration = Annotated[int, _duration_type(partial(_parse_duration, 0), minimum=0)]
+PositiveDuration = Annotated[int, _duration_type(partial(_parse_duration, 1), exclusiveMinimum=0)]
+Period = Annotated[int, _duration_type(partial(_parse_duration, MS), minimum=0.001)]
+SignedDuration = Annotated[int, _duration_type(_parse_signed_duration, r"\s*-?")]  # |x| >= 1 ms
+Probability = Annotated[float, Meta(ge=0, le=1)]
+MAX_COUNT = 100_000  # A typo must not exhaust the machine's memory.
+Count = Annotated[int, Meta(ge=1, le=MAX_COUNT)]
+# A list in which a single item may be written without the brackets.
+OneOrMany = Annotated[tuple[T, ...], Marker.ONE_OR_MANY]
+# A field that collects the keys which no other field of the struct declares.
+ExtraKeys = Annotated[Mapping[str, T], Marker.EXTRA_KEYS]
+
+
+def convert_options(cls: type[S], data: object) -> S:
+    """Validate plain data and convert it to an option struct.
+
+    Raises:
+        OptionErrors: With every problem, each with its path relative to `data`.
+    """
+    converted: S = convert_value(cls, data)
+    return converted
+
+
+def convert_fields(
+    cls: type[Struct], data: Mapping[str, Any]
+) -> tuple[dict[str, Any], list[OptionError]]:
+    """Convert as much of a struct as possible: return its valid fields and the others' errors."""
+    return _struct_shape(cls).convert_fields(data)
+
+
+def convert_value(annotation: Any, data: object) -> Any:
+    """Convert plain data to any supported annotation, as `convert_options` does for a struct."""
+    return shape_of(annotation).convert(data)
+
+
+def dump_options(
+    options: Struct, cls: type[Struct] | None = None, *, omit_defaults: bool = True
+) -> dict[str, Any]:
+    """Return plain data that `convert_options` converts back to an equal struct.
+
+    If `cls` is given, only the fields of that base class are written.
+    """
+    return _struct_shape(cls or type(options)).dump_fields(options, omit_defaults=omit_defaults)
+
+
+def default_options(cls: type[Struct]) -> dict[str, Any]:
+    """Return the default of each optional field, as a plan would write it."""
+    return {
+        key: option.shape.dump(option.default)
+        for key, option in _struct_shape(cls).fields.items()
+        if not option.is_required and option.default is not UNSET
+    }
+
+
+def options_type(factory: Callable[..., object]) -> type[Options] | None:
+    """Return the struct that annotates the `options` parameter of a function or class, if any."""
+    while isinstance(factory, partial):
+        factory = factory.func
+    function = factory
+    if not inspect.isroutine(factory):
+        function = factory.__init__ if isinstance(factory, type) else type(factory).__call__  # type: ignore[misc]
+    function = inspect.unwrap(function)
+    annotation = getattr(function, "__annotations__", {}).get("options")
+    if isinstance(annotation, str):
+        try:  # Only this annotation: the others may name imports under TYPE_CHECKING.
+            annotation = eval(annotation, function.__globals__)
+        except (NameError, AttributeError, SyntaxError):
+            return None
+    return annotation if isinstance(annotation, type) and issubclass(annotation, Options) else None
+
+
+def describe_value(value: object) -> str:
+    """Describe a value for an error message, in YAML's terms."""
+    if isinstance(value, Mapping):
+        return "a mapping"
+    if isinstance(value, (list, tuple)):
+        return "a list"
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    return "null" if value is None else repr(value)
+
+
+_JSON_TYPES: dict[str, type | tuple[type, ...]] = {
+    "null": NoneType,
+    "boolean": bool,
+    "integer": int,
+    "number": (int, float),
+    "string": str,
+    "array": (list, tuple),
+    "object": Mapping,
+}
+
+
+def _has_json_type(value: object, name: str) -> bool:
+    return isinstance(value, _JSON_TYPES[name]) and isinstance(value, bool) == (name == "boolean")
+
+
+def _convert_all(items: Iterable[tuple[str | int, Shape, object]]) -> list[Any]:
+    """Convert each `(key, shape, value)`, and raise the errors of all of them together."""
+    converted, errors = [], list[OptionError]()
+    for key, shape, value in items:
+        try:
+            converted.append(shape.convert(value))
+        except OptionErrors as error:
+            errors += error.under(key).errors
+    if errors:
+        raise OptionErrors(errors)
+    return converted
+
+
+class Shape:
+    """The compiled form of an annotation. This base class is `Any`: it accepts every value."""
+
+    expected = "any value"
+
+    def accepts(self, data: object) -> bool:
+        """Return whether written data has the right basic type, without looking inside it."""
+        return True
+
+    def holds(self, value: object) -> bool:
+        """Return whether a converted value can have come from this shape."""
+        return self.accepts(value)
+
+    def convert(self, data: object) -> Any:
+        """Validate and convert written data. Raises OptionErrors."""
+        if not self.accepts(data):
+            message = f"expected {self.expected}, got {describe_value(data)}"
+            raise OptionError((), message, OptionCode.WRONG_TYPE)
+        return self._convert(data)
+
+    def _convert(self, data: Any) -> Any:
+        return data
+
+    def dump(self, value: Any) -> Any:
+        """Return the written form of a converted value."""
+        return value
+
+
+class PrimitiveShape(Shape):
+    """None, a boolean, a number or a string."""
+
+    def __init__(self, json_type: str, expected: str) -> None:
+        self.json_type = json_type
+        self.expected = expected
+
+    def accepts(self, data: object) -> bool:
+        return _has_json_type(data, self.json_type)
+
+    def _convert(self, data: Any) -> Any:
+        if self.json_type != "number":
+            return data
+        if not abs(data) <= sys.float_info.max:
+            raise OptionError((), "expected a finite number", OptionCode.OUT_OF_RANGE)
+        return float(data)
+
+
+class ChoiceShape(Shape):
+    """A `Literal` or an enum. `choices` pairs each written value with its converted value."""
+
+    def __init__(self, values: Iterable[Any]) -> None:
+        self.choices = [(it.value if isinstance(it, Enum) else it, it) for it in values]
+        self.expected = _join_alternatives(describe_value(written) for written, _ in self.choices)
+
+    def accepts(self, data: object) -> bool:
+        data = self.dump(data)
+        return any(type(data) is type(written) for written, _ in self.choices)
+
+    def holds(self, value: object) -> bool:
+        return any(type(value) is type(it) and value == it for _, it in self.choices)
+
+    def _convert(self, data: Any) -> Any:
+        data = self.dump(data)
+        for written, value in self.choices:
+            if type(data) is type(written) and data == written:
+                return value
+        hint = nearest(str(data), {str(written) for written, _ in self.choices})
+        raise OptionError((), f"unknown value {describe_value(data)}: {hint}")
+
+    def dump(self, value: Any) -> Any:
+        return value.value if isinstance(value, Enum) else value
+
+
+class ScalarShape(Shape):
+    """A custom type with its own parser."""
+
+    def __init__(self, scalar: Scalar, annotation: Any) -> None:
+        self.scalar = scalar
+        self.expected = scalar.expected
+        self._annotation = annotation
+        types = scalar.schema.get("type", list(_JSON_TYPES))
+        self.json_types: Sequence[str] = [types] if isinstance(types, str) else types
+
+    def accepts(self, data: object) -> bool:
+        return any(_has_json_type(data, name) for name in self.json_types)
+
+    def holds(self, value: object) -> bool:
+        cls = get_origin(self._annotation) or self._annotation
+        if cls in (Any, Union, UnionType) or not isinstance(cls, type):
+            return value is not None
+        return isinstance(value, cls) and isinstance(value, bool) == (cls is bool)
+
+    def _convert(self, data: Any) -> Any:
+        try:
+            return self.scalar.parse(data)
+        except OptionErrors:
+            raise
+        except (ValueError, OverflowError, UserError) as error:
+            raise OptionError((), str(error)) from None
+
+    def dump(self, value: Any) -> Any:
+        return self.scalar.dump(value)
+
+
+_BOUNDS = (
+    ("ge", operator.ge, "{} or more"),
+    ("gt", operator.gt, "more than {}"),
+    ("le", operator.le, "{} or less"),
+    ("lt", operator.lt, "less than {}"),
+)
+
+
+class ConstrainedShape(Shape):
+    """A shape with the constraints of a msgspec `Meta`, which apply to the converted value."""
+
+    def __init__(self, inner: Shape, meta: Meta) -> None:
+        self.inner = inner
+        self.meta = meta
+        self.expected = inner.expected
+
+    def accepts(self, data: object) -> bool:
+        return self.inner.accepts(data)
+
+    def holds(self, value: object) -> bool:
+        return self.inner.holds(value)
+
+    def _convert(self, data: Any) -> Any:
+        value, meta = self.inner.convert(data), self.meta
+        if value is None:
+            return None
+        if bound := self._violated_bound(value):
+            got = describe_value(data) if isinstance(value, (int, float)) else len(value)
+            raise OptionError((), f"expected {bound}, got {got}", OptionCode.OUT_OF_RANGE)
+        if meta.pattern is not None and not re.search(meta.pattern, value):
+            expected = meta.title or f"a string that matches {meta.pattern}"
+            raise OptionError((), f"expected {expected}, got {describe_value(data)}")
+        return value
+
+    def _violated_bound(self, value: Any) -> str | None:
+        meta = self.meta
+        for name, satisfies, text in _BOUNDS:
+            if (bound := getattr(meta, name)) is not None and not satisfies(value, bound):
+                return text.format(self.inner.dump(bound))
+        if meta.multiple_of is not None and math.fmod(value, meta.multiple_of):
+            return f"a multiple of {self.inner.dump(meta.multiple_of)}"
+        if meta.min_length is not None and len(value) < meta.min_length:
+            return f"a length of {meta.min_length} or more"
+        if meta.max_length is not None and len(value) > meta.max_length:
+            return f"a length of {meta.max_length} or less"
+        return None
+
+    def dump(self, value: Any) -> Any:
+        return self.inner.dump(value)
+
+
+class ListShape(Shape):
+    """A list, a set or a tuple of any length."""
+
+    def __init__(self, item: Shape, container: type, *, allows_single: bool = False) -> None:
+        self.item = item
+        self.container = container
+        self.allows_single = allows_single
+        self.expected = f"a list or {item.expected}" if allows_single else "a list"
+
+    def accepts(self, data: object) -> bool:
+        return isinstance(data, (list, tuple)) or (self.allows_single and self.item.accepts(data))
+
+    def holds(self, value: object) -> bool:
+        return isinstance(value, (list, tuple, abc.Set))
+
+    def _convert(self, data: Any) -> Any:
+        if not isinstance(data, (list, tuple)):
+            return self.container([self.item.convert(data)])
+        return self.container(_convert_all((i, self.item, it) for i, it in enumerate(data)))
+
+    def dump(self, value: Any) -> Any:
+        items = [self.item.dump(it) for it in value]
+        return sorted(items, key=str) if isinstance(value, abc.Set) else items
+
+
+class TupleShape(Shape):
+    """A tuple of fixed length."""
+
+    def __init__(self, items: Sequence[Shape]) -> None:
+        self.items = items
+        self.expected = f"a list of {len(items)} items"
+
+    def accepts(self, data: object) -> bool:
+        return isinstance(data, (list, tuple))
+
+    def _convert(self, data: Any) -> Any:
+        if len(data) != len(self.items):
+            raise OptionError((), f"expected {self.expected}, got {len(data)}")
+        return tuple(_convert_all(zip(range(len(data)), self.items, data, strict=True)))
+
+    def dump(self, value: Any) -> Any:
+        return [shape.dump(it) for shape, it in zip(self.items, value, strict=True)]
+
+
+class MappingShape(Shape):
+    """A mapping whose keys the user chooses. Keys are always strings in a plan."""
+
+    expected = "a mapping"
+
+    def __init__(self, key: Shape, value: Shape) -> None:
+        self.key = key
+        self.value = value
+
+    def accepts(self, data: object) -> bool:
+        return isinstance(data, Mapping)
+
+    def _convert(self, data: Any) -> Any:
+        parts = _convert_all(
+            part for k, v in data.items() for part in ((k, self.key, k), (k, self.value, v))
+        )
+        return dict(zip(parts[::2], parts[1::2], strict=True))
+
+    def dump(self, value: Any) -> Any:
+        return {self.key.dump(k): self.value.dump(v) for k, v in value.items()}
+
+
+class OptionField(NamedTuple):
+    """One field of a struct: its attribute name, its shape, and its default or NODEFAULT."""
+
+    name: str
+    shape: Shape
+    default: Any
+
+    @property
+    def is_required(self) -> bool:
+        return self.default is NODEFAULT
+
+
+class StructShape(Shape):
+    """A struct. Its fields are compiled on first use, so a struct may refer to itself."""
+
+    expected = "a mapping"
+
+    def __init__(self, cls: type[Struct]) -> None:
+        self.cls = cls
+
+    @property
+    def fields(self) -> Mapping[str, OptionField]:
+        """The declared fields, by the key that a plan writes."""
+        return _compile_fields(self.cls)[0]
+
+    @property
+    def extra(self) -> OptionField | None:
+        """The `ExtraKeys` field, if there is one."""
+        return _compile_fields(self.cls)[1]
+
+    def accepts(self, data: object) -> bool:
+        return isinstance(data, (Mapping, self.cls))
+
+    def holds(self, value: object) -> bool:
+        return isinstance(value, self.cls)
+
+    def similarity(self, data: Mapping[str, Any]) -> tuple[int, int, int]:
+        """Rank this struct among the members of a union as the one that the user meant."""
+        fields = self.fields
+        required = {key: option.shape for key, option in fields.items() if option.is_required}
+        tags = [(it, data[k]) for k, it in required.items() if k in data]
+        wrong_tags = sum(
+            isinstance(shape, ChoiceShape) and all(tag != it for it, _ in shape.choices)
+            for shape, tag in tags
+        )
+        missing = len(required) - len(tags)
+        return len(tags) - 2 * wrong_tags, sum(key in fields for key in data), -missing
+
+    def convert_fields(self, data: Mapping[str, Any]) -> tuple[dict[str, Any], list[OptionError]]:
+        """Return the valid fields by attribute name, and the errors of the others."""
+        fields, extra = self.fields, self.extra
+        values, errors = {}, list[OptionError]()
+        for key, value in data.items():
+            if key in fields:
+                try:
+                    values[fields[key].name] = fields[key].shape.convert(value)
+                except OptionErrors as error:
+                    errors += error.under(key).errors
+            elif extra is None:
+                hint = nearest(str(key), set(fields)) if fields else "no keys are allowed here"
+                errors.append(OptionError((key,), f"unknown key: {hint}", OptionCode.UNKNOWN_KEY))
+        if extra is not None:
+            try:
+                others = {key: value for key, value in data.items() if key not in fields}
+                values[extra.name] = extra.shape.convert(others)
+            except OptionErrors as error:
+                errors += error.errors
+        errors += [
+            OptionError((key,), "required, but missing", OptionCode.MISSING_KEY)
+            for key, option in fields.items()
+            if option.is_required and key not in data
+        ]
+        return values, errors
+
+    def _convert(self, data: Any) -> Any:
+        if isinstance(data, self.cls):
+            return data
+        values, errors = self.convert_fields(data)
+        if errors:
+            raise OptionErrors(errors)
+        try:
+            return self.cls(**values)
+        except OptionErrors:
+            raise
+        except ValueError as error:
+            raise OptionError((), str(error)) from None
+
+    def dump(self, value: Any) -> Any:
+        return dump_options(value)
+
+    def dump_fields(self, value: Struct, *, omit_defaults: bool) -> dict[str, Any]:
+        """Return the written form of each field."""
+        data = self.extra.shape.dump(getattr(value, self.extra.name)) if self.extra else {}
+        for key, option in self.fields.items():
+            held = getattr(value, option.name)
+            is_same_kind = isinstance(held, bool) == isinstance(option.default, bool)  # 0 == False
+            is_default = is_same_kind and held == option.default
+            if held is not UNSET and not (omit_defaults and is_default):
+                data[key] = option.shape.dump(held)
+        return dict(data)
+
+
+class UnionShape(Shape):
+    """A union. The first member that converts the data wins."""
+
+    def __init__(self, members: Sequence[Shape]) -> None:
+        self.members = members
+        self.expected = _join_alternatives(it.expected for it in members if it is not _NULL)
+
+    def accepts(self, data: object) -> bool:
+        return any(member.accepts(data) for member in self.members)
+
+    def holds(self, value: object) -> bool:
+        return any(member.holds(value) for member in self.members)
+
+    def _convert(self, data: Any) -> Any:
+        failures: list[tuple[Shape, OptionErrors]] = []
+        for member in self.members:
+            if member.accepts(data):
+                try:
+                    return member.convert(data)
+                except OptionErrors as error:
+                    failures.append((member, error))
+        if len(failures) == 1:
+            raise failures[0][1]
+        structs = [(it, error) for it, error in failures if isinstance(it, StructShape)]
+        if structs:
+            raise self._closest_struct(structs, data)
+        if isinstance(data, (Mapping, list, tuple)):
+            raise min((error for _, error in failures), key=lambda error: len(error.errors))
+        raise OptionError((), f"expected {self.expected}, got {describe_value(data)}")
+
+    @staticmethod
+    def _closest_struct(
+        failures: Sequence[tuple[StructShape, OptionErrors]], data: Mapping[str, Any]
+    ) -> OptionErrors:
+        """Return the errors of the struct that the data resembles most."""
+        _, error = max(failures, key=lambda failure: failure[0].similarity(data))
+        required = [[k for k, it in s.fields.items() if it.is_required] for s, _ in failures]
+        if len(failures) == 1 or not all(required) or any(k in data for r in required for k in r):
+            return error
+        # No key selects a member, so the errors of any single member would mislead.
+        known = {key for shape, _ in failures for key in shape.fields}
+        unknown = [
+            OptionError((key,), f"unknown key: {nearest(str(key), known)}", OptionCode.UNKNOWN_KEY)
+            for key in data
+            if key not in known
+        ]
+        keys = _join_alternatives(repr(keys[0]) for keys in required)
+        missing = OptionError((), f"expected a mapping with {keys}", OptionCode.MISSING_KEY)
+        return OptionErrors(unknown or [missing])
+
+    def dump(self, value: Any) -> Any:
+        return next((it.dump(value) for it in self.members if it.holds(value)), value)
+
+
+def _join_alternatives(texts: Iterable[str]) -> str:
+    *first, last = dict.fromkeys(texts)
+    return f"{', '.join(first)} or {last}" if first else last
+
+
+_NULL = PrimitiveShape("null", "null")
+_SIMPLE_SHAPES: dict[Any, Shape] = {
+    Any: Shape(),
+    object: Shape(),
+    None: _NULL,
+    NoneType: _NULL,
+    bool: PrimitiveShape("boolean", "true or false"),
+    int: PrimitiveShape("integer", "an integer"),
+    float: PrimitiveShape("number", "a number"),
+    str: PrimitiveShape("string", "a string"),
+}
+_CONTAINERS: dict[Any, type] = {
+    list: list,
+    tuple: tuple,
+    abc.Sequence: tuple,
+    frozenset: frozenset,
+    set: set,
+    abc.Set: frozenset,
+}
+
+
+def shape_of(annotation: Any) -> Shape:
+    """Compile an annotation. Raises TypeError if options cannot have that type."""
+    origin, args = get_origin(annotation), get_args(annotation)
+    if origin is Annotated:
+        return _annotated_shape(args[0], args[1:])
+    if origin in (Union, UnionType):
+        members = [shape_of(member) for member in args if member is not UnsetType]
+        return members[0] if len(members) == 1 else UnionShape(members)
+    if origin is Literal:
+        return ChoiceShape(args)
+    if origin is tuple and args[-1] is not ...:
+        return TupleShape([shape_of(item) for item in args])
+    if origin in _CONTAINERS:
+        return ListShape(shape_of(args[0]), _CONTAINERS[origin])
+    if origin in (dict, Mapping):
+        return MappingShape(shape_of(args[0]), shape_of(args[1]))
+    if annotation in _SIMPLE_SHAPES:
+        return _SIMPLE_SHAPES[annotation]
+    if isinstance(annotation, type) and issubclass(annotation, Enum):
+        return ChoiceShape(annotation)
+    if isinstance(annotation, type) and issubclass(annotation, Struct):
+        return _struct_shape(annotation)
+    raise TypeError(f"unsupported type for an option: {annotation!r}")
+
+
+def _annotated_shape(base: Any, metadata: Sequence[object]) -> Shape:
+    scalars = [it for it in metadata if isinstance(it, Scalar)]
+    if scalars:
+        shape: Shape = ScalarShape(scalars[-1], base)
+    elif Marker.ONE_OR_MANY in metadata:
+        shape = ListShape(shape_of(get_args(base)[0]), tuple, allows_single=True)
+    else:
+        shape = shape_of(base)
+    for meta in metadata:
+        if isinstance(meta, Meta):
+            shape = ConstrainedShape(shape, meta)
+    return shape
+
+
+@cache
+def _struct_shape(cls: type[Struct]) -> StructShape:
+    return StructShape(cls)
+
+
+@cache
+def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionField | None]:
+    hints = get_type_hints(cls, include_extras=True)
+    names, defaults = cls.__struct_fields__, cls.__struct_defaults__
+    defaults = (NODEFAULT,) * (len(names) - len(defaults)) + defaults
+    fields, extra = {}, None
+    for name, key, default in zip(names, cls.__struct_encode_fields__, defaults, strict=True):
+        if type(default).__name__ == "Factory":  # How msgspec stores a mutable default.
+            default = default.factory()
+        option = OptionField(name, shape_of(hints[name]), default)
+        if Marker.EXTRA_KEYS in getattr(hints[name], "__metadata__", ()):
+            extra = option
+        else:
+            fields[key] = option
+    return fields, extra

@@ -1,0 +1,278 @@
+"""Translate deprecated spellings in a plan's YAML tree. The table of rules is in renames.py.
+
+A rule has a scope, which selects the mappings that it applies to, and a dotted path inside such a
+mapping. In a path, `*` matches any key or list index, `**` matches any number of levels, and ""
+is the mapping itself. Scopes are processed in the order of `Scope`, and the rules of one scope in
+table order, so a path spells its parent keys as earlier rules left them.
+
+Nodes are moved and never copied. They keep the line and the path at which the user wrote them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterator, Sequence
+from enum import Enum, auto
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from weaklink.harness.base.options import OptionCode, format_path
+from weaklink.harness.contracts.system import is_own
+from weaklink.harness.plan.schema import OPERATIONS, PROGRAM, SERVICES
+from weaklink.harness.plan.yaml_source import Mistake, Place, Tree
+
+
+class Scope(Enum):
+    """The mappings that a rule applies to."""
+
+    PLAN = auto()  # The top level. `only` names systems.
+    SERVICE = auto()  # Each entry of `system.services`.
+    SYSTEM = auto()  # `system`, a service's program or database, and the `to` of an upgrade.
+    WORKLOAD = auto()
+    FAULT = auto()
+
+
+class Rule(Struct, frozen=True, kw_only=True):
+    """The filters that every rule has.
+
+    Attributes:
+        only: The current names of the components that the rule applies to. If empty, it applies to
+            all built-in components and to user-defined faults, which share the schedule options.
+        systems: If not empty, the rule applies only in plans for these systems.
+    """
+
+    only: Collection[str] = ()
+    systems: Collection[str] = ()
+
+
+class RenamedKey(Rule, frozen=True):
+    """The last key of `path` is now `new`. `convert` translates its scalar value, if given."""
+
+    scope: Scope
+    path: str
+    new: str
+    convert: Callable[[Any], Any] | None = None
+
+
+class RenamedValue(Rule, frozen=True):
+    """The string `old` at `path` is now `new`. With `in_text`, also as a word of a longer one."""
+
+    scope: Scope
+    path: str
+    old: str
+    new: str
+    in_text: bool = False
+
+
+class RenamedComponent(Rule, frozen=True):
+    """The system, workload or fault `old` is now called `new`."""
+
+    scope: Scope
+    old: str
+    new: str
+
+
+class RemovedOption(Rule, frozen=True):
+    """The key at `path` no longer exists, or no longer takes `value`. `hint` names what to use."""
+
+    scope: Scope
+    path: str
+    hint: str
+    value: str | None = None
+
+
+class Rewrite(Rule, frozen=True):
+    """A change of structure.
+
+    `rewrite` modifies the node at `path` in place and returns the text of the warning, or returns
+    None if the node is already in the current form. It must tolerate values of any type.
+    """
+
+    scope: Scope
+    path: str
+    rewrite: Callable[[Tree], str | None]
+
+
+RenameRule = RenamedKey | RenamedValue | RenamedComponent | RemovedOption | Rewrite
+
+
+class _Component(NamedTuple):
+    """A mapping that rules apply to. `setting_prefix` precedes its options in `overrides`."""
+
+    name: str
+    node: Tree
+    setting_prefix: str | None = None
+
+
+class Renamer:
+    """Applies rules to the tree of one plan, and collects warnings and errors."""
+
+    def __init__(self, rules: Sequence[RenameRule], root: Tree, issues: list[Mistake]) -> None:
+        self.warnings: list[str] = []
+        self._rules = rules
+        self._root = root
+        self._issues = issues
+        self._override: Place | None = None
+
+    def apply(self, override: Place | None = None) -> None:
+        """Translate the tree in place.
+
+        Args:
+            override: The flag that was just applied to the tree, if any. What it sets under an
+                old key replaces the value under the new key; otherwise, using both is an error.
+        """
+        self._override = override
+        for scope in Scope:
+            rules = [rule for rule in self._rules if rule.scope is scope]
+            system = _name_of(self._root.child("system"), Scope.SYSTEM)
+            rules = [rule for rule in rules if not rule.systems or system in rule.systems]
+            for rule in rules:
+                if isinstance(rule, RenamedComponent):
+                    self._rename_component(rule)
+            for component in list(self._components(scope, system)):
+                is_plugin = is_own(component.name) and scope in (Scope.SYSTEM, Scope.WORKLOAD)
+                for rule in rules:
+                    if component.name in rule.only if rule.only else not is_plugin:
+                        self._apply_rule(rule, component)
+
+    def _components(self, scope: Scope, system: str) -> Iterator[_Component]:
+        root = self._root
+        services = [*_select(root, "system.services.*")] if system == SERVICES else []
+        if scope is Scope.PLAN:
+            yield _Component(system, root)
+        elif scope is Scope.SERVICE:
+            yield from (_Component("", node, f"{key} ") for _, key, node in services)
+        elif scope is Scope.SYSTEM:
+            yield from (_Component(system, node, "") for _, _, node in _select(root, "system"))
+            for _, key, node in services:
+                yield from _service_parts(node, f"{key} ", node.child("command") is not None)
+            for to in filter(None, (fault.child("to") for fault in self._nodes(Scope.FAULT))):
+                yield from _service_parts(to, None, True) if services else [_Component(system, to)]
+                yield from _service_parts(to, None, False) if services else ()
+        else:
+            yield from (_Component(_name_of(node, scope), node) for node in self._nodes(scope))
+
+    def _nodes(self, scope: Scope) -> list[Tree]:
+        """Return the nodes that name the plan's system, workload or faults."""
+        node = self._root.child("nemesis" if scope is Scope.FAULT else scope.name.lower())
+        if node is None:
+            return []
+        return list(node.value) if isinstance(node.value, list) else [node]
+
+    def _rename_component(self, rule: RenamedComponent) -> None:
+        for node in self._nodes(rule.scope):
+            name = node.child(_name_key(rule.scope)) or node
+            if name.value == rule.old:
+                name.value = rule.new
+                self._warn(name, f"`{rule.old}` is deprecated; use `{rule.new}`")
+
+    def _apply_rule(self, rule: RenameRule, component: _Component) -> None:
+        if isinstance(rule, RenamedComponent):
+            return
+        for parent, key, node in list(_select(component.node, rule.path)):
+            if isinstance(rule, RenamedKey):
+                self._rename_key(parent, key, rule.new, rule.convert)
+            elif isinstance(rule, RenamedValue):
+                self._rename_value(node, rule)
+            elif isinstance(rule, Rewrite):
+                if message := rule.rewrite(node):
+                    self._warn(node, message)
+            elif rule.value is None or node.value == rule.value:
+                del parent.value[key]
+                subject = "this option" if rule.value is None else f"`{rule.value}`"
+                self._fail(node, f"{subject} was removed; {rule.hint}", OptionCode.REMOVED_OPTION)
+        settings, prefix = self._root.child("tune"), component.setting_prefix
+        if isinstance(rule, RenamedKey) and settings and prefix is not None:
+            if settings.child(prefix + rule.path):
+                self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
+
+    def _rename_key(
+        self, parent: Tree, old: str | int, new: str, convert: Callable[[Any], Any] | None
+    ) -> None:
+        node, existing = parent.value[old], parent.child(new)
+        if convert is not None and not isinstance(node.value, (dict, list)):
+            node.value, node.written = convert(node.value), ""
+        if existing is None:  # Keep the order of the keys.
+            parent.value = {new if key == old else key: it for key, it in parent.value.items()}
+        else:
+            del parent.value[old]
+            if node.place != self._override or existing.place == self._override:
+                message = f"`{old}` is the old name of `{new}`, which is set at {existing.place}"
+                self._fail(node, message, OptionCode.DUPLICATE_KEY)
+                return
+            parent.value[new] = self._merge(existing, node)
+        value = f": {str(node.value).lower()}" if convert and isinstance(node.value, bool) else ""
+        self._warn(node, f"`{old}` is deprecated; use `{new}{value}`")
+
+    def _merge(self, existing: Tree, override: Tree) -> Tree:
+        """Return `existing` with the one value that an override sets at or below it."""
+        if not override.is_implicit or not isinstance(existing.value, (dict, list)):
+            return override
+        for key, node in override.value.items():
+            old = existing.child(key)
+            if isinstance(existing.value, dict):
+                existing.value[key] = self._merge(old, node) if old else node
+            elif old is not None:
+                existing.value[int(key)] = self._merge(old, node)
+            else:
+                message = f"the list has {len(existing.value)} entries, numbered from 0"
+                self._fail(node, message, OptionCode.UNKNOWN_KEY)
+        return existing
+
+    def _rename_value(self, node: Tree, rule: RenamedValue) -> None:
+        if not isinstance(node.value, str):
+            return
+        old = re.escape(rule.old)
+        pattern = rf"(?<![\w-]){old}(?![\w-])" if rule.in_text else rf"\A{old}\Z"
+        node.value, count = re.subn(pattern, rule.new, node.value)
+        if count:
+            self._warn(node, f"`{rule.old}` is deprecated; use `{rule.new}`")
+
+    def _warn(self, node: Tree, message: str) -> None:
+        self.warnings.append(f"{node.place}: {message}")
+
+    def _fail(self, node: Tree, message: str, code: OptionCode) -> None:
+        self._issues.append(Mistake(node.place, format_path(node.path or ()), message, code))
+
+
+def _name_key(scope: Scope) -> str:
+    return "fault" if scope is Scope.FAULT else "name"
+
+
+def _name_of(node: Tree | None, scope: Scope) -> str:
+    """Return the name of a component, or "" if it has none."""
+    if node is None:
+        return ""
+    name = node.child(_name_key(scope)) or node
+    if isinstance(name.value, str):
+        return name.value
+    implied = {"command": PROGRAM, "services": SERVICES, "operations": OPERATIONS}
+    return next((name for key, name in implied.items() if node.child(key)), "")
+
+
+def _service_parts(service: Tree, prefix: str | None, is_program: bool) -> Iterator[_Component]:
+    """Yield a service as a program, or yield the database that it names by a key."""
+    if is_program:
+        yield _Component(PROGRAM, service, prefix)
+    else:
+        yield from (_Component(str(key), node, prefix) for _, key, node in _select(service, "*"))
+
+
+def _select(node: Tree, path: str) -> Iterator[tuple[Tree, str | int, Tree]]:
+    """Yield `(parent, key, node)` for each node that matches a path pattern."""
+    return _match(node, "", node, path.split(".") if path else [])
+
+
+def _match(
+    parent: Tree, key: str | int, node: Tree, parts: Sequence[str]
+) -> Iterator[tuple[Tree, str | int, Tree]]:
+    if not parts:
+        yield parent, key, node
+    elif parts[0] in ("*", "**"):
+        if parts[0] == "**":
+            yield from _match(parent, key, node, parts[1:])
+        for inner, child in node.children():
+            yield from _match(node, inner, child, parts if parts[0] == "**" else parts[1:])
+    elif isinstance(node.value, dict) and parts[0] in node.value:
+        yield from _match(node, parts[0], node.value[parts[0]], parts[1:])
