@@ -28,6 +28,7 @@ def started(
     shape: str,
     why: str,
     proof: Mapping[str, Any] | None = None,
+    blocked: Mapping[NodeId, Sequence[NodeId]] | None = None,
 ) -> Op:
     """The completion of a start op: installed if any action was done, else skipped and why.
     `proof` is given where it is not the outcomes' own."""
@@ -42,6 +43,9 @@ def started(
             targets=tuple(targets) if done else (),
             shape=shape if done else "",
             why="; ".join(reasons) if reasons or done else why,
+            blocked={node: tuple(blocked[node]) for node in sorted(blocked) if blocked[node]}
+            if done and blocked
+            else {},
             proof=dict(summed(outcomes) if proof is None else proof),
         ),
     )

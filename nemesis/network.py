@@ -42,6 +42,7 @@ class _Tagged:
         self._in_force = False
         self._targets: tuple[NodeId, ...] = ()
         self._shape = self._why = ""
+        self._blocked: Mapping[NodeId, Sequence[NodeId]] = {}
 
     def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
         """One Cut or Shape; nothing where nobody has the role; at the end one Mend."""
@@ -66,7 +67,13 @@ class _Tagged:
             return completion.ended(op, self.kind, outcomes, targets=targets)
         self._in_force = self._in_force or done
         return completion.started(
-            op, self.kind, outcomes, targets=self._targets, shape=self._shape, why=self._why
+            op,
+            self.kind,
+            outcomes,
+            targets=self._targets,
+            shape=self._shape,
+            why=self._why,
+            blocked=self._blocked,
         )
 
 
@@ -100,7 +107,9 @@ class Partition(_Tagged):
         links = links_of(refusals)
         if not links:
             return []
-        self._targets, self._shape = isolated, words(refusals, (*view.nodes, *view.managers))
+        everyone = (*view.nodes, *view.managers)
+        self._targets, self._shape = isolated, words(refusals, everyone)
+        self._blocked = {} if _two_sides(refusals, everyone) else refusals
         if self._clients and isolated:
             links += client_links(isolated)
             self._shape += ", clients too"
@@ -301,6 +310,18 @@ def client_links(nodes: Sequence[NodeId]) -> tuple[Link, ...]:
     return tuple(link for node in nodes for link in ((CLIENTS, node), (node, CLIENTS)))
 
 
+def _two_sides(
+    grudge: Mapping[NodeId, Sequence[NodeId]], everyone: Sequence[NodeId]
+) -> list[list[NodeId]]:
+    """Return the smaller and the larger side of a complete partition, or [] for any other."""
+    for node in sorted(grudge):
+        far = sorted(grudge[node])
+        near = [n for n in everyone if n not in far]
+        if grudge == split(near, far) or grudge == split(far, near):
+            return sorted((near, far), key=len)
+    return []
+
+
 def words(grudge: Mapping[NodeId, Sequence[NodeId]], everyone: Sequence[NodeId]) -> str:
     """A grudge as people write it: "[n1] | [n2 n3]", or who does not hear whom.
 
@@ -309,10 +330,6 @@ def words(grudge: Mapping[NodeId, Sequence[NodeId]], everyone: Sequence[NodeId])
     >>> words({"n1": ("n2",)}, ["n1", "n2", "n3"])
     'n1 hears no n2'
     """
-    for node in sorted(grudge):
-        far = sorted(grudge[node])
-        near = [n for n in everyone if n not in far]
-        if grudge == split(near, far) or grudge == split(far, near):
-            small, large = sorted((near, far), key=len)
-            return f"[{' '.join(small)}] | [{' '.join(large)}]"
+    if sides := _two_sides(grudge, everyone):
+        return " | ".join(f"[{' '.join(side)}]" for side in sides)
     return ", ".join(f"{node} hears no {' '.join(grudge[node])}" for node in sorted(grudge))

@@ -15,6 +15,7 @@ from weaklink.checker.zookeeper.request import BY_TREE, Request, is_same
 from weaklink.checker.zookeeper.tree import Applied, Tree, child, flags_of, parts_of, paths_of
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.op import failed_index
 
 # Kinds of difference: an answer of the wrong form, a znode's data, what depends on its children,
 # and the number of a sequential znode.
@@ -92,10 +93,9 @@ def _wrong_refusal(r: Request, done: Applied) -> str | None:
         return f"({r.code}), when nothing stood against it"
     if done.code != r.code and (done.code, r.code) != ("refused", "node-exists"):
         return f"with {r.code}, when it had to be {done.code}"
-    error, right = r.last.error, f"operation {done.failed}"
-    blamed = str(error[1]) if is_list(error) and len(error) > 1 else ""
-    if done.failed >= 0 and blamed.startswith("operation ") and blamed != right:
-        return f"for its {blamed}, when it had to be {right}"
+    index = failed_index(r.last.error)
+    if done.failed >= 0 and index not in (None, done.failed):
+        return f"for its operation {index}, when it had to be operation {done.failed}"
     return None
 
 

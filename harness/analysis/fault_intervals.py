@@ -45,7 +45,12 @@ class Event(Struct, frozen=True):
 class FaultInterval(Struct, frozen=True):
     """A fault from the moment it was done until it was undone; `ended` is False where it
     lasted to the end of the history. `target` is the word of the plan: "tail"; `nodes` who that
-    was; `f` the op that began it."""
+    was; `f` the op that began it.
+
+    `label` is for display only. `detail` is its second part: what a fault hit, or who led. `epoch`
+    is its first part, if the interval is a numbered epoch. `short_labels` are alternatives for
+    narrow spaces, longest first.
+    """
 
     kind: str
     package: str
@@ -56,6 +61,9 @@ class FaultInterval(Struct, frozen=True):
     target: str = ""
     f: str = ""
     nodes: tuple[str, ...] = ()
+    detail: str = ""
+    epoch: str = ""
+    short_labels: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -144,7 +152,9 @@ def _interval(event: Event, end: Nanos, ended: bool) -> FaultInterval:
     one = FaultInterval(
         name, event.package, "", start, max(start, end), ended, event.target, event.f, event.nodes
     )
-    return replace(one, label=f"{one.name} {event.shape}".strip())
+    label = f"{one.name} {event.shape}".strip()
+    short_label = " ".join((one.name, *event.nodes))
+    return replace(one, label=label, detail=event.shape, short_labels=(short_label,))
 
 
 class Minority(Struct, frozen=True):
@@ -207,21 +217,19 @@ def reigns(history: History) -> list[FaultInterval]:
     lines = [(op, role) for op in history.ops if (role := role_of(op)) is not None]
     if not any(epoch for _, (_, epoch, _) in lines):
         return _claims(history, [(op, name) for op, (name, _, _) in lines])
+    groups = {group for _, (_, _, group) in lines}
+    unit = "group" if any(name == "leader" for _, (name, _, _) in lines) else "chain"
+    prefixes = {group: f"{unit} {group}, " if len(groups) > 1 else "" for group in groups}
     epochs: list[FaultInterval] = []
     now: dict[int, tuple[int, Nanos, dict[str, str]]] = {}  # of a group: epoch, since, roles
     for op, (name, epoch, group) in lines:
         old = now.get(group)
         if old is None or epoch > old[0]:
-            epochs += [_reign(group, old, op.time)] if old else []
+            epochs += [_reign(group, prefixes[group], old, op.time)] if old else []
             old = now[group] = (epoch, op.time, {})
         if epoch == old[0] and name in LEADING:
             old[2].setdefault(name, str(op.node))
-    epochs += [_reign(group, last, history.end) for group, last in now.items()]
-    several = len(now) > 1
-    group_is = "group" if any("leader" in one.label for one in epochs) else "chain"
-    epochs = [
-        replace(b, label=f"{group_is} {b.package}, {b.label}") if several else b for b in epochs
-    ]
+    epochs += [_reign(group, prefixes[group], last, history.end) for group, last in now.items()]
     return sorted(epochs, key=lambda b: (b.start, b.package))
 
 
@@ -252,7 +260,7 @@ def _claims(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInte
         if found and found[-1].end == start and found[-1].label == label:
             start = found.pop().start
         if label:
-            found.append(FaultInterval(REIGN, "0", label, start, end, True))
+            found.append(FaultInterval(REIGN, "0", label, start, end, True, detail=label))
     return found
 
 
@@ -266,10 +274,15 @@ def role_of(op: Op) -> tuple[str, int, int] | None:
     return (name, epoch, group) if is_one and name in OF_NODES else None
 
 
-def _reign(group: int, of: tuple[int, Nanos, dict[str, str]], end: Nanos) -> FaultInterval:
+def _reign(
+    group: int, prefix: str, of: tuple[int, Nanos, dict[str, str]], end: Nanos
+) -> FaultInterval:
     epoch, since, roles = of
     who = ", ".join(f"{name} {roles[name]}" for name in LEADING if name in roles) or "nobody leads"
-    return FaultInterval(REIGN, str(group), f"epoch {epoch}: {who}", since, end, True)
+    name, number = f"{prefix}epoch {epoch}", f"{prefix}{epoch}"
+    short_labels = (f"{number}: {roles.get('leader', who)}", number)
+    interval = FaultInterval(REIGN, str(group), f"{name}: {who}", since, end, True)
+    return replace(interval, detail=who, epoch=name, short_labels=short_labels)
 
 
 def background(history: History) -> list[FaultInterval]:
@@ -302,9 +315,9 @@ def fault_words(
     epoch = max(begun, key=lambda one: one.start, default=None)
     phrases = [f"{show(end - fault.start)} after {fault.label}"] if fault and fault != down else []
     if down:
-        nodes = down.label.removeprefix(down.name).strip() or "a node"
+        nodes = down.detail or "a node"
         phrases.append(f"{show(end - down.end)} after the restart of {nodes}")
-    phrases += [f"{show(end - epoch.start)} after {_began(epoch.label)}"] if epoch else []
+    phrases += [f"{show(end - epoch.start)} after {_describe_start(epoch)}"] if epoch else []
     return f"; {', '.join(phrases)}" if phrases else ""
 
 
@@ -322,7 +335,7 @@ def around_acknowledgement(
     return f", {' and '.join(phrases)}" if phrases else "", later.start if later else None
 
 
-def _began(label: str) -> str:
-    """An epoch's label as the end of a sentence: "epoch 4 began (leader n2)"."""
-    epoch, _, who = label.rpartition(": ")
-    return f"{epoch} began ({who})" if epoch else f"the roles changed ({who})"
+def _describe_start(interval: FaultInterval) -> str:
+    """Describe the start of an epoch, as in "epoch 4 began (leader n2)"."""
+    event = f"{interval.epoch} began" if interval.epoch else "the roles changed"
+    return f"{event} ({interval.detail})"

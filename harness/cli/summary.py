@@ -74,7 +74,8 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     run it again. One of many that came out as expected is a line."""
     system = describe_system(plan)
     summary = verdicts(system.name, outcome.results, outcome.exit)
-    head = summary if summary.startswith(f"{outcome.plan}: ") else f"{outcome.plan}: {summary}"
+    has_name = outcome.plan == system.name and bool(outcome.results)
+    head = summary if has_name else f"{outcome.plan}: {summary}"
     facts = f"{several(outcome.ops, 'operation')} in {outcome.duration_s:.1f} s"
     where = "" if plan.hosts == "local" else f", hosts {hosts_in_words(plan.hosts)}"
     ran = f"{outcome.driver}{where}, seed {outcome.seed}: {facts}"

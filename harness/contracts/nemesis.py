@@ -324,7 +324,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
 
     `fault` is the kind ("partition"); `state` is installed, skipped or healed; `targets` the nodes
     it hit; `shape` says it in words ("[n1] | [n2 n3]"); `why` explains a skip; `proof` sums up
-    the drivers' proofs; `package` tells two packages of one kind apart.
+    the drivers' proofs; `package` tells two packages of one kind apart. For a partition that does
+    not have two sides, `blocked` maps each node to those from which it receives nothing.
     """
 
     fault: str
@@ -334,6 +335,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     shape: str = ""
     why: str = ""
     proof: dict[str, Any] = {}
+    blocked: dict[NodeId, tuple[NodeId, ...]] = {}
 
 
 OWN_FAULT = "fault"  # the kind of all that a plan's own code does

@@ -60,11 +60,11 @@ T_co = TypeVar("T_co", covariant=True)
 BEGUN: dict[type, str] = {
     BumpClock: CLOCK, StrobeClock: CLOCK, SlowDisk: SLOW, FillDisk: FULL, Corrupt: DAMAGED
 }  # fmt: skip
-SAID = {
-    CLOCK: "clock is off",
-    SLOW: "disk is slow",
-    FULL: "disk is full",
-    DAMAGED: "disk is damaged",
+FAULT_STATES = {  # The affected part of a node, and its state while the fault is active.
+    CLOCK: ("clock", "off"),
+    SLOW: ("disk", "slow"),
+    FULL: ("disk", "full"),
+    DAMAGED: ("disk", "damaged"),
 }
 
 
@@ -200,7 +200,8 @@ def _refusal_of_ills(action: Any, view: View) -> str:
     ill = BEGUN.get(type(action)) or (action.what if isinstance(action, MendDisk) else CLOCK)
     if ((node, ill) in view.ills) is ends:
         return ""
-    return f"{node}'s {SAID[ill].replace(' is ', ' is not ' if ends else ' is already ')}"
+    part, state = FAULT_STATES[ill]
+    return f"{node}'s {part} is {'not' if ends else 'already'} {state}"
 
 
 def _refusal_of_links(action: Cut | Shape, everyone: set[NodeId], tags: Collection[str]) -> str:

@@ -13,7 +13,6 @@ ways to be smaller take turns, the one with the fewest misses first, and each is
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import accumulate
@@ -591,7 +590,6 @@ def _targets(entry: Named, report: dict[str, Any]) -> dict[str, Any]:
     """The nodes that were hit; of links that were cut one way, who heard whom no more."""
     if "links" in entry.options:
         return {}
-    refusals = re.findall(r"(\w+) hears no ([\w ]+)", str(report.get("shape", "")))
-    if refusals:
-        return {"targets": {node: refused.split() for node, refused in refusals}}
+    if blocked := report.get("blocked"):
+        return {"targets": {node: list(sources) for node, sources in blocked.items()}}
     return {"targets": list(report["targets"])} if report.get("targets") else {}

@@ -64,6 +64,25 @@ class Op(Struct, frozen=True, gc=False):
         return code_of(self.error)
 
 
+_FAILED_INDEX_PREFIX = "operation "  # Part of the history format: it must not be reworded.
+
+
+def multi_error(code: str, index: int) -> list[str]:
+    """Return the error of a multi-operation whose part at `index` failed."""
+    return [code, f"{_FAILED_INDEX_PREFIX}{index}"]
+
+
+def failed_index(error: Any) -> int | None:
+    """Return the index of the part of a multi-operation that failed, if the error names one.
+
+    >>> failed_index(multi_error("no-node", 2)), failed_index("no-node")
+    (2, None)
+    """
+    detail = str(error[1]) if isinstance(error, (list, tuple)) and len(error) > 1 else ""
+    index = detail.removeprefix(_FAILED_INDEX_PREFIX)
+    return int(index) if index != detail and index.isdecimal() else None
+
+
 def code_of(error: Any) -> Any:
     """The code of an error, which is the code alone or [code, detail].
 

@@ -68,7 +68,7 @@ def _head(anomaly: Anomaly, count: int) -> str:
         itself = "by itself" if count == 1 and not folded else "by themselves"
         how = "" if anomaly.notes else f" (judged {itself})"  # else the notes say how
         return f"{several}{more} that no order allows{before}{how}:"
-    return f"{several}{more} that {'bears' if several == 'one operation' else 'bear'} on it:"
+    return f"{several}{more} that {'bears' if count == 1 and not hidden else 'bear'} on it:"
 
 
 def beginning(starts: Sequence[str]) -> str:

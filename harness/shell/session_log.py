@@ -85,9 +85,9 @@ class Journal:
         """The reasons why there was no answer: the state of the node, and an earlier request of
         this client that has had none either."""
         process = asked.process
-        is_hindered = done.type != OK and any(code in str(done.error) for code in HINDERED)
+        is_hindered = done.type != OK and done.code in HINDERED
         lines = [f"  {why}"] if why and is_hindered else []
-        if not self._dialect.has_sessions or done.type == OK or "timeout" not in str(done.error):
+        if not self._dialect.has_sessions or done.type == OK or done.code != "timeout":
             self._unanswered.pop(process, None)
             return lines
         if process in self._unanswered:

@@ -79,7 +79,7 @@ class Step(Struct, frozen=True):
     """A step in words: what the node `got`, what it `did` in this order, what `changed` in it, and
     which of its functions `ran`. A message came from `source`, which `sent` it at that time, in the
     step with the number `cause` if the trail has it. `why` says why the step is shown; the one of
-    `rank` 1 matters most."""
+    `rank` 1 matters most. `logged` are its log entries."""
 
     number: int
     time: Nanos
@@ -93,6 +93,7 @@ class Step(Struct, frozen=True):
     source: NodeId = ""
     sent: Nanos | None = None
     cause: int | None = None
+    logged: tuple[str, ...] = ()
 
 
 class Trail(Struct, frozen=True):
@@ -176,6 +177,7 @@ def in_words(steps: Sequence[Traced], chosen: Mapping[int, str]) -> tuple[Step, 
                 step.source,
                 None if step.cause is None else steps[step.cause].time,
                 None if step.cause is None else numbers.get(step.cause),
+                _few(_log_entries(step), EFFECTS),
             )
         )
     return tuple(told)
@@ -315,7 +317,8 @@ def _got(step: Traced) -> str:
 
 
 def _did(step: Traced, begun: Mapping[int, Op]) -> list[str]:
-    """A step's effects, but for timers. A message that goes to several nodes is said once."""
+    """A step's effects, but for timers and log entries. A message that goes to several nodes is
+    said once."""
     did: list[str] = []
     said = ""
     for place, effect in enumerate(step.effects):
@@ -339,9 +342,12 @@ def _did(step: Traced, begun: Mapping[int, Op]) -> list[str]:
             did.append(f"completes {phrase.what}, which {phrase.came}".rstrip(","))
         elif isinstance(effect, Observe):
             did.append(f"sees {request(effect.op).what}")
-        elif isinstance(effect, Note):
-            did.append(f"logs {effect.what} {show(effect.data)}")
     return did
+
+
+def _log_entries(step: Traced) -> list[str]:
+    notes = (effect for effect in step.effects if isinstance(effect, Note))
+    return [f"logs {note.what} {show(note.data)}" for note in notes]
 
 
 def _few(texts: Sequence[str], most: int) -> tuple[str, ...]:

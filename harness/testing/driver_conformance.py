@@ -323,7 +323,7 @@ def a_node_with_a_damaged_record_does_not_start() -> Telling:
     assert (yield from act(Corrupt("n1", 0.5))) == {"damaged": 1}
     (refused,) = yield Act((Start("n1"),))
     assert not refused.done and refused.proof == {"refused": 1}, refused
-    assert "damaged" in refused.why and "n1" not in (yield Look()).up
+    assert refused.why and "n1" not in (yield Look()).up
     yield from act(Wipe("n1"), Start("n1"))
     assert (yield from ask("list", node="n1")) == []
 

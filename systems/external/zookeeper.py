@@ -37,7 +37,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, invoke, ok
+from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
 
 if TYPE_CHECKING:
     from weaklink.systems.external.kazoo_session import Reply, Session
@@ -335,7 +335,7 @@ def _of_multi(op: Op, reply: Reply) -> Op:
     for at, part in enumerate(reply.value):
         name = type(part).__name__
         if isinstance(part, Exception) and name not in OTHERS:
-            return fail(op, [CODES.get(name, "refused"), f"operation {at}"])
+            return fail(op, multi_error(CODES.get(name, "refused"), at))
     shapes = zip(op.value, reply.value, strict=True)
     return ok(op, [_answer(part[0], part[1:], value) for part, value in shapes])
 

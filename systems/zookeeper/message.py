@@ -12,6 +12,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.history.op import multi_error
+
 ANY_VERSION = -1  # setData and delete with this version do not compare
 
 
@@ -181,7 +183,7 @@ def error_of(result: Result) -> Any:
     if isinstance(result, Found):
         return None
     code = CODES[result.error]
-    return code if result.at < 0 else [code, f"operation {result.at}"]
+    return code if result.at < 0 else multi_error(code, result.at)
 
 
 def invocation_of(op: Write, session: str) -> tuple[str, Any]:

@@ -11,7 +11,7 @@ from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import Dump, NodeId
-from weaklink.harness.history.op import INFO, OK, Op, ok
+from weaklink.harness.history.op import INFO, OK, Op, failed_index, ok
 from weaklink.harness.shell.command_set import CONNECT, GIVEN_UP, Request, Touch, Usage
 from weaklink.systems.zookeeper.client import ATTACHED, IDLE, Link, Running, ZooKeeperClient
 from weaklink.systems.zookeeper.message import ANY_VERSION, Exists
@@ -250,12 +250,12 @@ def _failure(asked: Op, done: Op) -> str:
         )
     if code == "timeout":
         return "no answer in time"
-    place = [int(d.split()[1]) for d in details if str(d).startswith("operation ")]
+    index = failed_index([code, *details])
     f, value = asked.f, asked.value
-    if place and f == "multi":
-        f, *value = asked.value[place[0]]
+    if index is not None and f == "multi":
+        f, *value = asked.value[index]
     reason = _refusal(code, f, value)
-    which = f" (write {place[0] + 1} of the multi; none was done)" if place else ""
+    which = f" (write {index + 1} of the multi; none was done)" if index is not None else ""
     what = f"{reason} ({code})" if reason else ", ".join(map(str, [code, *details]))
     return what + which + (". Nobody knows whether it was done" if done.type == INFO else "")
 

@@ -55,8 +55,9 @@ def known(name: str, flags: plan_loader.Flags) -> int:
         raise UserError(f"nothing is known of {name!r}: {nearest(name, {*systems, *read})}")
     # What goes wrong comes before the settings that prevent it.
     chosen = min(fitting, key=lambda stem: "invalid" not in read[stem].expect.values())
-    for cure in _missing(read[chosen], _able()):
-        _install(cure)
+    rows = _required_rows(read[chosen], _able())
+    for command in dict.fromkeys(command for row in rows for command in row.install_commands):
+        _install(command)
     if left := _missing(read[chosen], _able()):
         raise WorldError(f"{chosen} takes more than this machine has: {'; '.join(left)}")
     say(f"{clean(read[chosen].title)}\n{clean(read[chosen].description).strip()}\n")
@@ -83,21 +84,22 @@ def _able() -> Mapping[str, host_capabilities.Row]:
 
 def _missing(plan: Plan, able: Mapping[str, host_capabilities.Row]) -> Sequence[str]:
     """How to get what this plan needs and this machine lacks."""
+    return list(dict.fromkeys(cure for row in _required_rows(plan, able) for cure in row.cures))
+
+
+def _required_rows(
+    plan: Plan, able: Mapping[str, host_capabilities.Row]
+) -> list[host_capabilities.Row]:
     needs = [f"system: {plan.system.name}"]
     needs += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
     needs += [OF_FAULTS.get(fault.name, "") for fault in plan.nemesis]
-    rows = (able[need] for need in dict.fromkeys(needs) if need in able)
-    return list(dict.fromkeys(cure for row in rows for cure in row.cures))
+    return [able[need] for need in dict.fromkeys(needs) if need in able]
 
 
 def _install(cure: str) -> None:
-    """Carry out a command that installs something, and say so first; what is no such command is
-    left to the user."""
-    is_apt = cure.startswith("apt-get install ")
-    if not is_apt and " -m pip install " not in cure:
-        return
+    """Announce and run an install command. System packages are only installed as root."""
     command = shlex.split(cure)
-    if is_apt:
+    if command[0] == "apt-get":
         if os.geteuid():
             return
         command[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]

@@ -6,7 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,6 +42,14 @@ class Piece(Struct, frozen=True):
 
     plan: Plan
     lie: str = ""
+
+
+class _Summary(NamedTuple):
+    """How a plan responded to a mutation. `may_be_correct`: the plan need not detect it."""
+
+    exit_code: int
+    text: str
+    may_be_correct: bool = False
 
 
 class Heard(Struct, frozen=True):
@@ -150,7 +158,7 @@ class _Doubt:
             if takes_faults and not self._sound([plan]):
                 _say(lie, f"not known: faults alone are too much for it: {self._trouble}")
             else:
-                _say(lie, self._summary(lie, self._tell(lie, [plan]))[1])
+                _say(lie, self._summary(lie, self._tell(lie, [plan])).text)
 
     def _tell(self, lie: str, plans: Sequence[Plan]) -> list[Heard]:
         """What became of a lie in runs of the plan; no run, where there can be no occasion."""
@@ -163,9 +171,9 @@ class _Doubt:
         heard = self._tell(lie, plans[:TRIES])
         if any(one.told for one in heard):
             heard += self._tell(lie, plans[TRIES:])
-        code, text = self._summary(lie, heard)
+        code, text, may_be_correct = self._summary(lie, heard)
         noticed = sum(one.run.exit == EXIT_WRONG for one in heard if one.told)
-        is_weak = 2 * noticed <= len(heard) and not text.startswith(("allowed", "not noticed"))
+        is_weak = 2 * noticed <= len(heard) and not may_be_correct
         helps = self._what_helps(lie, plans[:TRIES]) if is_weak else ()
         if helps and not any(one.told for one in heard):
             text = f"MISSED: {LIES[lie].lacks}"
@@ -177,25 +185,29 @@ class _Doubt:
             say(f"    such as: {example}")
         return EXIT_WRONG if helps and not noticed else code
 
-    def _summary(self, lie: str, heard: Sequence[Heard]) -> tuple[int, str]:
-        """Whether a lie was noticed, as an exit code and in words."""
+    def _summary(self, lie: str, heard: Sequence[Heard]) -> _Summary:
+        """Summarize whether the plan detected a mutation."""
         told = [one.run for one in heard if one.told]
         exits = Counter(run.exit for run in told)
         if not told:
-            return EXIT_OK, f"{'no occasion' if heard else 'not here'}: {LIES[lie].lacks}"
+            return _Summary(EXIT_OK, f"{'no occasion' if heard else 'not here'}: {LIES[lie].lacks}")
         if noticed := exits[EXIT_WRONG]:
             by = Counter(name for run in told for name, it in run.results.items() if it.exit == 1)
             rest = len(heard) - len(told)
             rarely = f" (no occasion in {several(rest, 'run')})" if rest else ""
             check = by.most_common(1)[0][0]
-            return EXIT_OK, f"noticed{_share(noticed, told)}, by `{check}`{rarely}"
+            return _Summary(EXIT_OK, f"noticed{_share(noticed, told)}, by `{check}`{rarely}")
         if why := why_legal(self._checks, self._plan.workload.options, lie):
-            return EXIT_OK, f"allowed: {why}"
+            return _Summary(EXIT_OK, f"allowed: {why}", may_be_correct=True)
         if exits[EXIT_OK] and lie == "twice" and not self._checks:  # but promises of one's own
-            return EXIT_OK, "not noticed, which is right if the system knows a request again"
+            return _Summary(
+                EXIT_OK,
+                "not noticed, which is right if the system knows a request again",
+                may_be_correct=True,
+            )
         if exits[EXIT_OK]:
-            return EXIT_WRONG, f"MISSED{_share(exits[EXIT_OK], told)}"
-        return EXIT_UNKNOWN, f"not known: {_why(told[0])}"
+            return _Summary(EXIT_WRONG, f"MISSED{_share(exits[EXIT_OK], told)}")
+        return _Summary(EXIT_UNKNOWN, f"not known: {_why(told[0])}")
 
     def _what_helps(self, lie: str, plans: Sequence[Plan]) -> Sequence[str]:
         """What to change so that most of these runs notice, line by line; none where nothing that

@@ -183,7 +183,7 @@ class Shell:
             invoked, done = self._ask(self._here, parsed.request)
             view = self._console.view()
             why = session_log.silence(node, view, self._parted)
-            if "not-leader" in str(done.error):
+            if done.code == "not-leader":
                 why = session_log.refusal(view, has_roles=bool(self._system.roles))
             return self._journal.answered(typed, invoked, done, node, why)
         if isinstance(parsed, parser.Use):

@@ -49,8 +49,10 @@ class _Picture:
         top = 44 + 15 * len(head) + 36
         first, last = steps[0].time, steps[-1].time
         faults = [fault for fault in faults if fault.start <= last and fault.end >= first][-6:]
-        rows: list[tuple[Nanos, Step | str]] = [(f.start, f"{f.label} begins") for f in faults]
-        rows += [(f.end, f"{f.label} ends") for f in faults if f.ended and f.end <= last]
+        rows: list[tuple[Nanos, Step | tuple[FaultInterval, str]]] = [
+            (f.start, (f, "begins")) for f in faults
+        ]
+        rows += [(f.end, (f, "ends")) for f in faults if f.ended and f.end <= last]
         rows = sorted([*rows, *((step.time, step) for step in steps)], key=lambda row: row[0])
         ys: list[float] = [top]
         for _, row in rows:
@@ -71,9 +73,8 @@ class _Picture:
             if isinstance(row, Step):
                 self._step(row, y, is_last=row.rank == 1)
             else:
-                self._fault(
-                    row, y, next(band_colour(f.kind) for f in faults if row.startswith(f.label))
-                )
+                fault, event = row
+                self._fault(f"{fault.label} {event}", y, band_colour(fault.kind))
 
     def _step(self, step: Step, y: float, *, is_last: bool) -> None:
         """A dot, the arrow of its message, and its words. The arrow comes from the step that sent
@@ -102,9 +103,8 @@ class _Picture:
 
 def _lines(step: Step) -> list[Sequence[str]]:
     """What a node got, did and changed: the parts of each line."""
-    did = [part for part in step.did if not part.startswith("logs ")]
     changed = [f"changes {part}" for part in step.changed[:1]] + list(step.changed[1:])
-    return [parts for parts in ([f"{step.node} {step.got}"], did, changed) if parts]
+    return [parts for parts in ([f"{step.node} {step.got}"], step.did, changed) if parts]
 
 
 def _within(parts: Sequence[str], room: float, weight: str) -> str:

@@ -185,12 +185,15 @@ def draw_strips(
         for i, (band, (x0, x1)) in enumerate(zip(line, spans, strict=True)):
             axes.add_patch(_box(x0, y + 1, x1 - x0, ROW - 3, band_colour(band.kind)))
             until = spans[i + 1][0] if i + 1 < len(spans) else right
-            free = max(x1, _label(axes, band.label, (free, x0, x1, until), y + ROW / 2 - 0.5))
+            free = max(x1, _label(axes, band, (free, x0, x1, until), y + ROW / 2 - 0.5))
 
 
-def _label(axes: Axes, text: str, spans: tuple[float, float, float, float], y: float) -> float:
+def _label(
+    axes: Axes, band: FaultInterval, spans: tuple[float, float, float, float], y: float
+) -> float:
     """Write a band's label in its strip if it fits, else in the free room to the right or left,
     else shorter. Returns where it ends."""
+    text = band.label
     before, x0, x1, until = spans
     inside = x1 - x0 - 6
     need = width(text, 7.5)
@@ -200,8 +203,7 @@ def _label(axes: Axes, text: str, spans: tuple[float, float, float, float], y: f
     if inside < need <= x0 - before - 6:
         axes.text(x0 - 3, y, text, size=7.5, va="center", ha="right", color=SOFT)
         return x1
-    brief = text.replace("epoch ", "").replace("leader ", "")  # "43: n2", or else "43"
-    shorter = (text, brief, brief.partition(":")[0], fit(text, inside, 7.5) * (inside > 24))
+    shorter = (text, *map(clean, band.short_labels), fit(text, inside, 7.5) * (inside > 24))
     text = next((one for one in shorter if width(one, 7.5) <= inside), "")
     axes.text(x0 + 3, y, text, size=7.5, va="center", color="black")
     return x1

@@ -37,6 +37,7 @@ def test_what_is_missing_is_named_with_its_cure() -> None:
         False,
         "etcd is not installed",
         ("apt-get install etcd-server",),
+        install_commands=("apt-get install etcd-server",),
     )
 
 
