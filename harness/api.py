@@ -36,7 +36,8 @@ def run(
     classes and functions of your own may stand where a file has names. `changes` are as `weaklink
     run --set` takes them: "seed=3", "system.bug=x". The run's folder is in `results`. `exit` of
     the result is 0 where every check came out as the plan expects, 1 where one did not, 2 where one
-    is unknown. Raises PlanError for mistakes of the plan, WorldError where nodes cannot be started.
+    is unknown. Raises PlanError for mistakes of the plan, InfrastructureError where nodes cannot be
+    started.
     """
     return carried_out(plan, changes, Path(results))[0]
 

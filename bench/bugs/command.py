@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.bugs import hunts
 from weaklink.bugs.hunts import Ledger, Tally
-from weaklink.harness.base.errors import UserError, WorldError, nearest
+from weaklink.harness.base.errors import InfrastructureError, UserError, nearest
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WRONG
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, Variant
@@ -256,7 +256,7 @@ def _plan(name: str) -> Plan:
 def _run(work: Sequence[Job], folder: Path, state: str, jobs: int) -> Iterator[Row]:
     """Do the work in processes of their own, one variant each; says each as it is done."""
     for _, _, row in carry_out(partial(_try_variant, folder, state), work, jobs):
-        if isinstance(row, WorldError):
+        if isinstance(row, InfrastructureError):
             raise row
         say(f"  {row.name}: {_caught(row)}", err=True)
         yield row

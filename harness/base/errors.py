@@ -4,7 +4,7 @@ WeaklinkError
 ├── UserError        a plan, an argument or a file that is not right: exit code 254
 │   ├── PlanError    every mistake of a plan, each `file:line: field: what`
 │   └── HistoryError a history that cannot be read, `file:line: what`
-├── WorldError       the machine or a node did not do its part: exit code 255
+├── InfrastructureError       the machine or a node did not do its part: exit code 255
 │   └── PortTaken    another program has a node's port, so that it cannot start
 └── InvariantViolated  a core broke a promise of its protocol: the checker `invariants` is invalid
 
@@ -46,11 +46,11 @@ class HistoryError(UserError):
     """A history that cannot be read; names file and line."""
 
 
-class WorldError(WeaklinkError):
+class InfrastructureError(WeaklinkError):
     """The machine or a process did not do its part; the message has the last lines of its log."""
 
 
-class PortTaken(WorldError):
+class PortTaken(InfrastructureError):
     """Another program has a port that a node needs: nobody may blame the node."""
 
 

@@ -13,7 +13,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import HistoryError, UserError, WeaklinkError, WorldError
+from weaklink.harness.base.errors import HistoryError, InfrastructureError, UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN
 from weaklink.harness.base.install_hints import pip
 from weaklink.harness.cli.terminal import one_line, write_traceback
@@ -58,7 +58,7 @@ class Hands(Struct, frozen=True):
 
     def carry_out(
         self, do: Callable[[T], R], work: Iterable[T], jobs: int, patience: Callable[[T], float]
-    ) -> Iterator[tuple[int, T, R | WorldError]]:
+    ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
         """As `crew.carry_out`. Raises UserError where there is no Dask."""
         if not self.cluster:
             return carry_out(do, work, jobs, patience)
@@ -136,7 +136,7 @@ def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
         )
 
 
-def outcome_of(outcome: RunResult | WorldError, plan: Plan, command: str) -> RunResult:
+def outcome_of(outcome: RunResult | InfrastructureError, plan: Plan, command: str) -> RunResult:
     """The outcome of a run, which is broken where its process was lost."""
     if isinstance(outcome, RunResult):
         return outcome

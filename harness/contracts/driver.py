@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Nemesis, View
 from weaklink.harness.contracts.properties import Promise
 from weaklink.harness.contracts.service_time import Costs
@@ -77,7 +77,7 @@ class SystemSpec(Struct, frozen=True):
 
 def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
     """For a system that nobody can make again."""
-    raise WorldError("this system has no other version")
+    raise InfrastructureError("this system has no other version")
 
 
 class Setup(Struct, frozen=True):
@@ -138,5 +138,5 @@ class Driver(Protocol):
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """Start the cluster, wait until it is ready, run until Stop, collect dumps, stop all.
-        Raises WorldError where a node does not become ready."""
+        Raises InfrastructureError where a node does not become ready."""
         ...

@@ -271,8 +271,8 @@ class Database(System, ABC):
         return place.at("client")
 
     async def do(self, deed: str, places: Places) -> None:
-        """Do what one of its `deeds` says. Raises WorldError where it fails: then it is tried
-        again."""
+        """Do what one of its `deeds` says. Raises InfrastructureError where it fails: then it is
+        tried again."""
 
     def urls(self, places: Places) -> Mapping[str, str]:
         """What commands beside the clients may call nodes by, and what they stand for."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import OUTCOMES, WorldError
+from weaklink.harness.base.errors import OUTCOMES, InfrastructureError
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 
@@ -37,7 +37,7 @@ class DeadEnd:
         self._calm: Nanos = 0  # since when there is none
 
     def look(self, ops: Sequence[Op], now: Nanos) -> None:
-        """Take note of what is new. Raises WorldError where it makes no sense to go on."""
+        """Take note of what is new. Raises InfrastructureError where it makes no sense to go on."""
         for op in ops[self._seen :]:
             if op.process == NEMESIS:
                 self._hear(op, now)
@@ -54,7 +54,7 @@ class DeadEnd:
             if is_hopeless and now - self._calm >= patience:
                 often = f"all {total}" if count == total else f"{count} of {total}"
                 what = f"{often} failed like this: {self._samples[f, code]}"
-                raise WorldError(f"no {f!r} {NEVER_WORKED}; {what}")
+                raise InfrastructureError(f"no {f!r} {NEVER_WORKED}; {what}")
 
     def _hear(self, op: Op, now: Nanos) -> None:
         kind = kind_of(op.f)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.process_pool import carry_out
@@ -22,7 +22,8 @@ def patience(plan: Plan) -> float:
 
 def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:
     """`do(plan)`; in a process of its own, where only such a one may make the networks that the
-    plan's nodes are to have. Raises what it raises, and WorldError where that process ends."""
+    plan's nodes are to have. Raises what it raises, and InfrastructureError where that process
+    ends."""
     is_bundled = plan.system.name in REGISTRY
     is_here = plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
     is_at_hand = plan.system.name.startswith("__main__:")  # which another process cannot import
@@ -32,9 +33,9 @@ def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:
 
 
 def apart(do: Callable[[Plan], R], plan: Plan) -> R:
-    """`do(plan)` in a process of its own. Raises what it raises, and WorldError where that process
-    ends."""
+    """`do(plan)` in a process of its own. Raises what it raises, and InfrastructureError where that
+    process ends."""
     ((_, _, came),) = carry_out(do, [plan], 1, patience)
-    if isinstance(came, WorldError):
+    if isinstance(came, InfrastructureError):
         raise came
     return came

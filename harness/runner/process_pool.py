@@ -16,7 +16,7 @@ from types import ModuleType
 from typing import Any, Generic, NoReturn, TypeVar
 
 from weaklink.harness.base import hash_seed
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.formatting import visible
 
@@ -39,11 +39,11 @@ def carry_out(
     work: Iterable[T],
     jobs: int,
     patience: Callable[[T], float] = lambda piece: FOREVER,
-) -> Iterator[tuple[int, T, R | WorldError]]:
+) -> Iterator[tuple[int, T, R | InfrastructureError]]:
     """Each piece of work with its place and what `do` makes of it, as they are done; `jobs` at a
     time. `do` is a function of a module. A piece whose process ended, or took longer than its
-    `patience` (s), comes with a WorldError that says so. What `do` raises is raised here; leaving
-    the loop stops all."""
+    `patience` (s), comes with an InfrastructureError that says so. What `do` raises is raised here;
+    leaving the loop stops all."""
     waiting = enumerate(work)
     crew = [_Worker(do) for _ in range(jobs)]
     try:
@@ -99,7 +99,7 @@ class _Worker(Generic[T, R]):
         with suppress(OSError):  # it has ended, which `end` will say
             self.pipe.send(piece)
 
-    def end(self) -> tuple[int, T, R | WorldError]:
+    def end(self) -> tuple[int, T, R | InfrastructureError]:
         """What came of the piece."""
         self.is_busy = False
         try:
@@ -109,7 +109,7 @@ class _Worker(Generic[T, R]):
             is_late = self.until <= monotonic()
             why = "gave no sign of life" if is_late else f"ended ({self._process.exitcode})"
             self._start()
-            return *self._piece, WorldError(f"its process {why}")
+            return *self._piece, InfrastructureError(f"its process {why}")
         if not is_done:
             raise answer
         return *self._piece, answer

@@ -109,7 +109,7 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
     """Run a plan once, check its history, and save the run as `options` say.
 
     Raises:
-        WorldError: If the cluster cannot be started.
+        InfrastructureError: If the cluster cannot be started.
         KeyboardInterrupt: After the history so far has been saved.
     """
     begun = time.monotonic()

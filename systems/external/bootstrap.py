@@ -7,7 +7,7 @@ import os
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT
 from collections.abc import Awaitable, Callable, Mapping
 
-from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import error_text
 from weaklink.harness.drivers.live.hosts.probe import for_command
 
@@ -21,8 +21,8 @@ class Forming:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     async def done(self, name: str, do: Callable[[], Awaitable[object]]) -> bool:
-        """Whether this has succeeded; it goes on while nobody waits. Raises WorldError where it did
-        not, and begins it anew when it is asked again."""
+        """Whether this has succeeded; it goes on while nobody waits. Raises InfrastructureError
+        where it did not, and begins it anew when it is asked again."""
 
         async def begin() -> None:
             await do()
@@ -32,7 +32,7 @@ class Forming:
         is_over, _ = await asyncio.wait([task], timeout=LIMIT)
         if is_over and (error := task.exception()):
             del self._tasks[name]
-            raise WorldError(f"{name}: {error_text(error)}")
+            raise InfrastructureError(f"{name}: {error_text(error)}")
         return bool(is_over)
 
 
@@ -43,7 +43,7 @@ def _if_here(folder: str) -> str | None:
 
 async def run(command: list[str], folder: str = "", environment: Mapping[str, str] = {}) -> str:
     """What a command says that is run beside weaklink, in this folder (if it is there) and with
-    this added to its environment. Raises WorldError where it fails."""
+    this added to its environment. Raises InfrastructureError where it fails."""
     process = await asyncio.create_subprocess_exec(
         *command,
         stdin=DEVNULL,
@@ -61,5 +61,5 @@ async def run(command: list[str], folder: str = "", environment: Mapping[str, st
     text = said.decode(errors="replace").strip()
     if process.returncode:
         text = shortened(text)
-        raise WorldError(f"{command[0]} ended with code {process.returncode}: {text}")
+        raise InfrastructureError(f"{command[0]} ended with code {process.returncode}: {text}")
     return text

@@ -26,7 +26,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from weaklink.harness.base.durations import SECOND, interval
-from weaklink.harness.base.errors import WorldError, nearest
+from weaklink.harness.base.errors import InfrastructureError, nearest
 from weaklink.harness.contracts.external_system import (
     Client,
     Database,
@@ -244,10 +244,12 @@ class Program(Database):
             make(example, dict.fromkeys(self.nodes, example), "", "")
 
     def launch(self, me: Place, places: Places, folder: str) -> Launch:
-        """The command with this node's words; the same each time. Raises WorldError where the
-        script that it starts is not here."""
+        """The command with this node's words; the same each time. Raises InfrastructureError where
+        the script that it starts is not here."""
         if folder and self._missing:
-            raise WorldError(f"there is no {self._missing} in {Path.cwd()}, where weaklink runs")
+            raise InfrastructureError(
+                f"there is no {self._missing} in {Path.cwd()}, where weaklink runs"
+            )
         words, spec = self._names.learn(me, places, folder), self._spec
         self._places[me.name] = me
 

@@ -18,7 +18,7 @@ import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Place, value_of
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.systems.external.client_config import Asking, asking
@@ -187,7 +187,7 @@ async def _first_that_works(known: str, place: Place) -> Found | None:
     for number, given in enumerate(yaml.safe_load(known), start=1_000):
         speaks, workload = given.pop("speaks"), given.pop("workload", "register")
         found = Found(speaks, given, workload)
-        with suppress(TimeoutError, WorldError):
+        with suppress(TimeoutError, InfrastructureError):
             async with asyncio.timeout(LIMIT):
                 if await _works(found, place, pairs(number)):
                     return found

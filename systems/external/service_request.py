@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct, field
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Client, Place, value_of
 from weaklink.harness.contracts.properties import EXIT
 from weaklink.harness.history.op import Op, invoke, ok
@@ -37,7 +37,7 @@ class Target(Struct, frozen=True):
     environment: Mapping[str, str] = {}
 
     async def run(self, command: Sequence[Any]) -> str:
-        """What a command says. Raises WorldError where it fails."""
+        """What a command says. Raises InfrastructureError where it fails."""
         return await run([str(word) for word in command], self.folder, self.environment)
 
 
@@ -94,7 +94,7 @@ class Call(Http, frozen=True, forbid_unknown_fields=True):
         if self.kind == RUN:
             try:
                 said = await target.run(filled(self.run, words))
-            except WorldError as error:
+            except InfrastructureError as error:
                 if self.value != EXIT:
                     raise
                 return str(error)
@@ -148,6 +148,6 @@ async def _run(op: Op, target: Target, command: list[Any]) -> Op:
         await target.run(command)
     except FileNotFoundError as error:
         raise Refused("unavailable", f"there is no {error.filename}") from error
-    except WorldError as error:
+    except InfrastructureError as error:
         raise Unsure("failed", str(error)) from error
     return ok(op, op.value)

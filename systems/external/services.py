@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import interval
-from weaklink.harness.base.errors import WorldError, nearest
+from weaklink.harness.base.errors import InfrastructureError, nearest
 from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.external_system import Client, Database, Launch, Place, Places, Seen
 from weaklink.harness.contracts.nemesis import COUNTS, ROLES, Role
@@ -242,7 +242,8 @@ class Services(Database):
         return launch
 
     async def do(self, deed: str, places: Places) -> None:
-        """Make the request that a plan wants made once. Raises WorldError where it is refused."""
+        """Make the request that a plan wants made once. Raises InfrastructureError where it is
+        refused."""
         call = self._deeds[deed]
         client = CallClient({deed: call}, {deed: self.target(call, places)}, self.urls(places))
         heard = HeardClient(client, frozenset(), self._texts)
@@ -251,7 +252,7 @@ class Services(Database):
         finally:
             await heard.close()
         if done.type != OK:
-            raise WorldError(str(done.error))
+            raise InfrastructureError(str(done.error))
 
     async def ready(self, me: Place) -> bool:
         """Whether its service says so."""

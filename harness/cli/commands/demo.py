@@ -7,7 +7,7 @@ import shlex
 import subprocess
 from collections.abc import Mapping, Sequence
 
-from weaklink.harness.base.errors import UserError, WorldError, nearest
+from weaklink.harness.base.errors import InfrastructureError, UserError, nearest
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.drivers.live.hosts.probe import probe
@@ -59,7 +59,7 @@ def known(name: str, flags: plan_loader.Flags) -> int:
     for command in dict.fromkeys(command for row in rows for command in row.install_commands):
         _install(command)
     if left := _missing(read[chosen], _able()):
-        raise WorldError(f"{chosen} takes more than this machine has: {'; '.join(left)}")
+        raise InfrastructureError(f"{chosen} takes more than this machine has: {'; '.join(left)}")
     say(f"{clean(read[chosen].title)}\n{clean(read[chosen].description).strip()}\n")
     code = run.run([str(plans[chosen])], flags, json=False, report=None)
     others = [stem for stem in fitting if stem != chosen]
@@ -107,4 +107,4 @@ def _install(cure: str) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         last = (done.stderr or done.stdout).strip().splitlines()[-1:]
-        raise WorldError(f"{cure} failed: {' '.join(last)}")
+        raise InfrastructureError(f"{cure} failed: {' '.join(last)}")

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.drivers.live.child_runtime import fresh_loop
@@ -29,7 +29,7 @@ def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
     for place, host in enumerate(hosts or [HERE]):
         try:
             findings = probe() if host == HERE else examine(host, access)
-        except WorldError as error:
+        except InfrastructureError as error:
             code = EXIT_BROKEN
             if json:
                 say_json({"host": host, "error": str(error)})
@@ -46,7 +46,7 @@ def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
 
 def examine(address: str, access: Access) -> Mapping[str, list[str]]:
     """What a host has and can do (harness.drivers.live.hosts.probe), as a run would see it: by the
-    agent, which is gone again at the end. Raises WorldError where the host cannot be used,
+    agent, which is gone again at the end. Raises InfrastructureError where the host cannot be used,
     UserError for a wrong address."""
     with TemporaryDirectory() as folder, fresh_loop() as loop:
         return loop.run_until_complete(_examine(address, access, Path(folder)))

@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
 from weaklink.harness.cli import failure_db
 from weaklink.harness.cli.commands.run import write_index
@@ -46,13 +46,13 @@ def github(results: Path, *, pictures: bool, issues: bool) -> int:
                 if pictures:
                     shown = text.seen(told)[: text.IN_FULL]
                     links = replace(links, pictures=_publish(shown, results, repository, links))
-            except WorldError as error:
+            except InfrastructureError as error:
                 troubles.append(f"The pictures are missing, which need `contents: write`: {error}")
             try:
                 if issues:
                     for name, address in _file(text.seen(told), repository, links):
                         failure_db.link(results, name, address)
-            except WorldError as error:
+            except InfrastructureError as error:
                 troubles.append(f"Issues were not filed, which needs `issues: write`: {error}")
         told = morning(results)
         write_index(results)
@@ -103,14 +103,14 @@ class _Repository:
         )
 
     def ask(self, path: str, **json: Any) -> Any:
-        """What it answers to a GET, or with `json` to a POST. Raises WorldError."""
+        """What it answers to a GET, or with `json` to a POST. Raises InfrastructureError."""
         try:
             answer = self._http.request("POST" if json else "GET", path, json=json or None)
             if answer.is_success:
                 return answer.json()
         except (httpx.HTTPError, ValueError) as error:
-            raise WorldError(f"GitHub did not answer: {error}") from None
-        raise WorldError(f"GitHub answered {answer.status_code}: {answer.text[:200]}")
+            raise InfrastructureError(f"GitHub did not answer: {error}") from None
+        raise InfrastructureError(f"GitHub answered {answer.status_code}: {answer.text[:200]}")
 
     def close(self) -> None:
         """Close the connection."""

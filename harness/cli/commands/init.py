@@ -14,7 +14,7 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.cli.commands import mutate, run
 from weaklink.harness.cli.help_parser import forms_of_peers, lines_about, manual, takes_port
@@ -105,7 +105,7 @@ class Seen(Struct, frozen=True):
 
 def new(command: Sequence[str], results: Path) -> int:
     """Write the system's file and a plan, or take those that are there, and try them without
-    faults; the exit code. Raises UserError and WorldError."""
+    faults; the exit code. Raises UserError and InfrastructureError."""
     nodes = 3 if any(PEERS.search(word) for word in command) else 1
     name = _checked(command, nodes).name
     system, plan = Path(f"{name}.yaml"), Path("plans", f"{name}.yaml")
@@ -186,17 +186,17 @@ def _system(options: Mapping[str, Any], nodes: int) -> System:
 
 
 def _look_around(command: Sequence[str], nodes: int) -> Seen:
-    """Start it, and find out what can be. Raises WorldError, with what to do, where it does not
-    start."""
+    """Start it, and find out what can be. Raises InfrastructureError, with what to do, where it
+    does not start."""
     best: Seen | None = None
-    why: WorldError | None = None
+    why: InfrastructureError | None = None
     end = time.monotonic() + PATIENCE
     for number, options in enumerate(_ways_to_start(command, nodes)):
         if number == 1:
             say("that does not work: trying other ways to start them ...")
         try:
             seen = _started({**options, "wait": WAIT} if "member" in options else options, nodes)
-        except WorldError as error:
+        except InfrastructureError as error:
             why = why or error
         else:
             if seen.found and not seen.apart:
@@ -210,10 +210,10 @@ def _look_around(command: Sequence[str], nodes: int) -> Seen:
             break
     if best is None:
         assert why is not None
-        raise WorldError("\n".join([str(why), *_advice(command, nodes)]))
+        raise InfrastructureError("\n".join([str(why), *_advice(command, nodes)]))
     if best.found and best.apart:
         text = f"{' and '.join(best.apart)} do not get what n1 was told: do they know one another?"
-        raise WorldError("\n".join([text, *_advice(command, nodes)]))
+        raise InfrastructureError("\n".join([text, *_advice(command, nodes)]))
     return best
 
 
@@ -246,10 +246,10 @@ def _ways_to_start(command: Sequence[str], nodes: int) -> Iterator[Mapping[str, 
 
 def _started(options: Mapping[str, Any], nodes: int) -> Seen:
     """What nodes do that are started so; as `nobody`, if they refuse to run as root. Raises
-    WorldError."""
+    InfrastructureError."""
     try:
         return _look(options, nodes)
-    except WorldError as error:
+    except InfrastructureError as error:
         if os.geteuid() or not AS_ROOT.search(str(error)):
             raise
     return _look({**options, "refuses_root": True}, nodes)
@@ -279,7 +279,7 @@ def _look(options: Mapping[str, Any], nodes: int) -> Seen:
                 )
             return Seen(options, found, forgets=_forgets(console, found, node))
         if troubles:
-            raise WorldError(troubles[0])
+            raise InfrastructureError(troubles[0])
         return Seen(
             options, greeting=console.call(protocol_detection.greeting(places[system.nodes[0]]))
         )

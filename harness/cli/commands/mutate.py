@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, worst_across
 from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted
@@ -238,7 +238,7 @@ class _Doubt:
         carried_out = self._hands.carry_out(partial(_do, self._flags), work, jobs, _patience)
         with counted(work[0].lie or "no lie", "runs done") as shown:
             for place, piece, came in carried_out:
-                if isinstance(came, WorldError):
+                if isinstance(came, InfrastructureError):
                     came = Heard("", outcome_of(came, piece.plan, ""))
                 done[place] = came
                 shown.update(len(done), len(work))

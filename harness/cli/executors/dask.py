@@ -32,7 +32,7 @@ from distributed import CancelledError, Client, Future, WorkerPlugin, get_worker
 from distributed.scheduler import KilledWorker
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED
 from weaklink.harness.cli.executors.remote_task import Errand, Files, read, write
 from weaklink.harness.cli.terminal import say
@@ -65,14 +65,15 @@ def carry_out(
     work: Iterable[T],
     jobs: int,
     patience: Callable[[T], float] = lambda piece: FOREVER,
-) -> Iterator[tuple[int, T, R | WorldError]]:
+) -> Iterator[tuple[int, T, R | InfrastructureError]]:
     """As `crew.carry_out`, by the workers of the Dask scheduler at this address: `jobs` at a time,
     for 0 as many as keep them busy. `do` finds the files of a piece's `folder`, and what it writes
-    below the user's folder comes back. Raises WorldError where the cluster is of no use."""
+    below the user's folder comes back. Raises InfrastructureError where the cluster is of no
+    use."""
     try:
         client = Client(address, timeout=REACHED)
     except (OSError, ValueError) as error:
-        raise WorldError(f"no Dask scheduler answers at {address}: {error}") from None
+        raise InfrastructureError(f"no Dask scheduler answers at {address}: {error}") from None
     with client:
         try:
             _ask_alike(client)
@@ -83,7 +84,7 @@ def carry_out(
             finally:
                 client.unregister_worker_plugin(crew)
         except (OSError, CancelledError) as error:  # the scheduler was lost, or a disk is full
-            raise WorldError(f"--cluster {address}: {error}") from error
+            raise InfrastructureError(f"--cluster {address}: {error}") from error
 
 
 def _shared_out(
@@ -93,7 +94,7 @@ def _shared_out(
     work: Iterable[T],
     jobs: int,
     patience: Callable[[T], float],
-) -> Iterator[tuple[int, T, R | WorldError]]:
+) -> Iterator[tuple[int, T, R | InfrastructureError]]:
     running: dict[Future, tuple[int, T]] = {}
     waiting, known = enumerate(work), set[str]()
     try:
@@ -122,8 +123,8 @@ def _shared_out(
 
 
 def _ask_alike(client: Client) -> None:
-    """Raise WorldError for a worker that would do the work otherwise than this machine, or not at
-    all; say so where there is no worker yet."""
+    """Raise InfrastructureError for a worker that would do the work otherwise than this machine, or
+    not at all; say so where there is no worker yet."""
     needed = [line for line in requires("weaklink") or () if "extra ==" not in line]
     libraries = [re.split(r"[^\w.-]", line)[0] for line in needed]
     versions = client.get_versions(packages=libraries)
@@ -132,7 +133,7 @@ def _ask_alike(client: Client) -> None:
         say("the cluster has no workers yet: waiting for one", err=True)
     for address, worker in versions["workers"].items():
         if wrong := unlike(here, worker["packages"]):
-            raise WorldError(f"the worker at {address} needs {', '.join(wrong)}")
+            raise InfrastructureError(f"the worker at {address} needs {', '.join(wrong)}")
 
 
 def unlike(here: Mapping[str, str | None], there: Mapping[str, str | None]) -> list[str]:
@@ -174,14 +175,14 @@ class _Pickler(pickle.Pickler):
 
 
 def _came(future: Future) -> Any:
-    """What came of a piece of work, whose files are put where they belong; a WorldError where its
-    process or several workers were lost. Raises what it raised."""
+    """What came of a piece of work, whose files are put where they belong; an InfrastructureError
+    where its process or several workers were lost. Raises what it raised."""
     try:
         came = future.result()
     except KilledWorker:
-        return WorldError("worker after worker was lost while at it")
+        return InfrastructureError("worker after worker was lost while at it")
     if isinstance(came, str):
-        return WorldError(f"its process {came}")
+        return InfrastructureError(f"its process {came}")
     is_done, answer = pickle.loads(came)
     if not is_done:
         raise answer

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import Database, Place, Places
 from weaklink.harness.contracts.nemesis import Load, Run, Save
@@ -41,15 +41,15 @@ class Operator:
         return self._changed.get(node, self._database)
 
     def made(self, member: Member, to: Mapping[str, Any]) -> Database:
-        """The database whose service has these options, too. Raises WorldError where it would start
-        the node as before."""
+        """The database whose service has these options, too. Raises InfrastructureError where it
+        would start the node as before."""
         now = self._setup.changed(member.name, to) if to else self._database
         assert isinstance(now, Database)
         now.part(member.name).replaced = self._database.part(member.name).replaced
         if now.launch(*self._laid(member)) == self.database(member.name).launch(
             *self._laid(member)
         ):
-            raise WorldError(f"{member.name} would be started as before")
+            raise InfrastructureError(f"{member.name} would be started as before")
         return now
 
     async def change(self, member: Member, to: Database) -> dict[str, str]:
@@ -69,7 +69,7 @@ class Operator:
 
     async def back_up(self, action: Save | Load, member: Member) -> dict[str, int]:
         """Have a node take a backup, which is kept for all; or make its data of that. It keeps its
-        own data where that fails. Raises WorldError."""
+        own data where that fails. Raises InfrastructureError."""
         call, part = member.host.call, self._database.part(member.name)
         folder, before = f"{member.folder}/backup", f"{member.data}.old"
         file = f"{folder}/all"
@@ -79,13 +79,13 @@ class Operator:
             await self._run(member, part, part.backup, file)
             self._backup = await call(host_files.read, file)
             if not self._backup:
-                raise WorldError(f"{member.name}: there is nothing in its backup")
+                raise InfrastructureError(f"{member.name}: there is nothing in its backup")
             return {"bytes": len(self._backup)}
         await call(host_files.write, file, self._backup)
         await call(host_files.move, member.data, before)
         try:
             await self._run(member, part, part.restore, file)
-        except WorldError:
+        except InfrastructureError:
             await call(host_files.move, before, member.data)
             raise
         finally:
@@ -102,18 +102,20 @@ class Operator:
         self._running[run.tag] = command, task
 
     async def finish(self, tag: str) -> dict[str, int]:
-        """Wait for the end of a command. Raises WorldError where that is not 0."""
+        """Wait for the end of a command. Raises InfrastructureError where that is not 0."""
         command, task = self._running.pop(tag)
         ran = await task
         if ran.code:
-            raise WorldError(f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}")
+            raise InfrastructureError(
+                f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}"
+            )
         return {"exit": 0}
 
     async def _run(self, member: Member, part: Database, make: Command, file: str) -> None:
-        """Run a command on a node's host. Raises WorldError where it fails."""
+        """Run a command on a node's host. Raises InfrastructureError where it fails."""
         me, places, folder = self._laid(member)
         own = {name: places[name] for name in everyone(part)}
         command = make(me, own, folder, file)
         ran = await member.host.run(command, limit=part.wait)
         if ran.code:
-            raise WorldError(f"{member.name}: {shlex.join(command)}: {ran.text}")
+            raise InfrastructureError(f"{member.name}: {shlex.join(command)}: {ran.text}")

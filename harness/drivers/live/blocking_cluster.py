@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from msgspec import UNSET, UnsetType
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Invoke, Setup
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
@@ -51,7 +51,7 @@ class Console:
         self._thread = threading.Thread(target=self._run, name="console")
 
     def __enter__(self) -> Console:
-        """Start everything; raises WorldError where a node does not become ready."""
+        """Start everything; raises InfrastructureError where a node does not become ready."""
         self._thread.start()
         try:
             self._ready.result()
@@ -105,11 +105,13 @@ class Console:
         return self._stage.clock.now()
 
     def wait_for(self, is_so: Callable[[View], bool]) -> None:
-        """Wait until the cluster is so; raises WorldError when LEADER_LIMIT is over."""
+        """Wait until the cluster is so; raises InfrastructureError when LEADER_LIMIT is over."""
         end = time.monotonic() + LEADER_LIMIT
         while not is_so(self.view()):
             if time.monotonic() > end:
-                raise WorldError(f"the nodes are up, but nobody leads after {LEADER_LIMIT:.0f} s")
+                raise InfrastructureError(
+                    f"the nodes are up, but nobody leads after {LEADER_LIMIT:.0f} s"
+                )
             time.sleep(0.01)
 
     # --- the other thread
@@ -194,7 +196,7 @@ class Console:
         dumps: dict[NodeId, Dump] = {}
 
         async def look(node: NodeId) -> None:
-            with contextlib.suppress(WorldError):
+            with contextlib.suppress(InfrastructureError):
                 dump = await self._stage.cluster.dump(node, LOOK_LIMIT)
                 if dump is not None:
                     dumps[node] = dump

@@ -20,7 +20,7 @@ try:
 except ImportError:  # in a simulated world, where asyncio itself has to do
     from asyncio import new_event_loop  # type: ignore[assignment]
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.control_channel import Channel
 
 
@@ -42,14 +42,14 @@ async def _serve(serve: Callable[[], tuple[Channel, Awaitable[None] | None]], fd
 
 
 def allow_files(count: int) -> None:
-    """Have this process be allowed so many open files at a time. Raises WorldError where the
-    machine does not."""
+    """Have this process be allowed so many open files at a time. Raises InfrastructureError where
+    the machine does not."""
     now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     if count <= now or now == resource.RLIM_INFINITY:
         return
     if count > most != resource.RLIM_INFINITY:
         what = f"only {most} files may be open at a time (ulimit -n)"
-        raise WorldError(f"{what}, and this run needs {count} or more")
+        raise InfrastructureError(f"{what}, and this run needs {count} or more")
     resource.setrlimit(resource.RLIMIT_NOFILE, (count, most))
 
 
@@ -67,7 +67,7 @@ def finished(task: asyncio.Task[None]) -> None:
 def fail(what: str, error: BaseException | None) -> None:
     """A core or this process has a bug: say so and end, rather than limp on."""
     sys.stderr.write(f"{what}\n")
-    if isinstance(error, WorldError):
+    if isinstance(error, InfrastructureError):
         sys.stderr.write(f"{error}\n")
     elif error is not None:
         traceback.print_exception(error, file=sys.stderr)

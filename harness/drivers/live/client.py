@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Invoke, Setup
 from weaklink.harness.contracts.external_system import (
@@ -85,7 +85,7 @@ class Clients:
 
     async def enter(self, database: Database, places: Places) -> None:
         """A foreign database: its nodes are asked through gateways. Returns once the clients have
-        begun that take long for it. Raises WorldError."""
+        begun that take long for it. Raises InfrastructureError."""
         gateways = {
             node: Gateway(database, node, places, partial(self._received, node)) for node in places
         }
@@ -273,13 +273,13 @@ class Gateway:
         """Nothing to wait for: clients connect when they ask."""
 
     async def begin(self) -> None:
-        """Open a client for whoever asks first. Raises WorldError."""
+        """Open a client for whoever asks first. Raises InfrastructureError."""
         session = _Session(asyncio.create_task(self._open("", pinned=False)))
         self._spare.append(session)
         try:
             await session.opening
         except OSError as error:
-            raise WorldError(f"no client can be started: {error_text(error)}") from error
+            raise InfrastructureError(f"no client can be started: {error_text(error)}") from error
 
     def forget(self, name: NodeId) -> None:
         """Close a client that has retired; one that is slow to start goes on with another name."""

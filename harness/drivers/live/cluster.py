@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import AN_HOUR, SECOND, Nanos
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import foreign
@@ -113,7 +113,7 @@ class Cluster:
         return self._fabric
 
     async def open(self) -> None:
-        """Start everything; returns when every core has started. Raises WorldError."""
+        """Start everything; returns when every core has started. Raises InfrastructureError."""
         await self.hosts.open()
         self._fabric = await self._lay()
         await asyncio.gather(self._fabric.open(), *map(self._spawn, self._members.values()))
@@ -122,7 +122,7 @@ class Cluster:
         await asyncio.gather(*map(self._go, self._members.values()))
 
     async def _lay(self) -> Fabric:
-        """What is to lie between the nodes. Raises WorldError."""
+        """What is to lie between the nodes. Raises InfrastructureError."""
         return await fabric_of(self._setup, self.hosts, self._options, self.secret, self.failed)
 
     def look_out(self) -> None:
@@ -151,13 +151,13 @@ class Cluster:
 
     async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
         """Start a node again from its folder; returns when its core has started, which then serves
-        as far as anyone can say. Raises WorldError."""
+        as far as anyone can say. Raises InfrastructureError."""
         member = self._members[node]
         try:
             await self._spawn(member)
             await self._prepare(member)
             await self._go(member)
-        except WorldError:
+        except InfrastructureError:
             if member.running is not None:
                 await self._let_go(member)
             raise
@@ -207,7 +207,7 @@ class Cluster:
         return Outcome(True, "", killed.proof | lost)
 
     async def set_clock(self, action: ClockFault) -> Outcome:
-        """Move or reset a node's clock. Raises WorldError."""
+        """Move or reset a node's clock. Raises InfrastructureError."""
         member = self._members[action.node]
 
         async def read() -> Any:
@@ -245,7 +245,7 @@ class Cluster:
         is_full = self._members[node].out_of_room and (node, FULL) in self.ills.now
         return is_full or (node, DAMAGED) in self.ills.now
 
-    async def blame(self, node: NodeId, error: WorldError) -> None:
+    async def blame(self, node: NodeId, error: InfrastructureError) -> None:
         """Take note that a node does not run, and of whose doing it is."""
         (self.hindered if isinstance(error, PortTaken) else self.unhealthy).append(str(error))
 
@@ -312,13 +312,13 @@ class Cluster:
         """What a node holds at the end; one that does not say is not healthy."""
         try:
             return await self.dump(member.name)
-        except WorldError as error:
+        except InfrastructureError as error:
             self.unhealthy.append(str(error))
             return None
 
     async def dump(self, node: NodeId, limit: float = ANSWER_LIMIT) -> Dump | None:
-        """What a node holds now, within so many seconds; raises WorldError where it does not
-        say."""
+        """What a node holds now, within so many seconds; raises InfrastructureError where it does
+        not say."""
         member = self._members[node]
         answer: control_channel.Dumped = await self._ask(member, control_channel.AskDump(), limit)
         member.syncs = answer.syncs
@@ -362,9 +362,9 @@ class Cluster:
                 self._reaper.close()
 
     async def _spawn(self, member: Member) -> None:
-        """Start a node's process, and watch for its end. Raises WorldError."""
+        """Start a node's process, and watch for its end. Raises InfrastructureError."""
         if self._closing:
-            raise WorldError("the run is over")
+            raise InfrastructureError("the run is over")
         if not member.incarnation:
             await self._clear(member)
         self._keep(self._watch(member, await self._launch(member)))
@@ -409,9 +409,10 @@ class Cluster:
         await self._ask(member, control_channel.Go(origin, self._ahead), READY_LIMIT)
 
     async def _ask(self, member: Member, order: Any, limit: float) -> Any:
-        """A node's answer to an order; raises WorldError where it ends or is silent instead."""
+        """A node's answer to an order; raises InfrastructureError where it ends or is silent
+        instead."""
         if member.running is None:  # it ended between two orders
-            raise WorldError(await member.describe("ended by itself"))
+            raise InfrastructureError(await member.describe("ended by itself"))
         answer = member.answer = asyncio.get_running_loop().create_future()
         member.running.channel.send(order)
         try:
@@ -421,11 +422,13 @@ class Cluster:
             what = (
                 "ready" if not isinstance(order, control_channel.AskDump) else "done with its dump"
             )
-            raise WorldError(await member.describe(f"not {what} in {limit:.0f} s")) from None
+            raise InfrastructureError(
+                await member.describe(f"not {what} in {limit:.0f} s")
+            ) from None
         finally:
             member.answer = None
         if isinstance(got, control_channel.Failed):
-            raise (PortTaken if got.is_taken else WorldError)(got.why)
+            raise (PortTaken if got.is_taken else InfrastructureError)(got.why)
         return got
 
     def _heard(self, member: Member, note: control_channel.FromNode) -> None:
@@ -450,9 +453,9 @@ class Cluster:
         how = f"signal {-code}" if code < 0 else f"exit code {code}"
         text = await member.describe(f"ended by itself ({how})")
         if member.answer is not None and not member.answer.done():
-            member.answer.set_exception(WorldError(text))  # whoever asked it will say so
+            member.answer.set_exception(InfrastructureError(text))  # whoever asked it will say so
         elif not member.out_of_room:
-            await self.blame(member.name, WorldError(text))
+            await self.blame(member.name, InfrastructureError(text))
         await self.fabric.detach(member.name)
 
     async def _let_go(self, member: Member) -> int:
@@ -491,7 +494,8 @@ class Member:
     async def start(
         self, environment: Mapping[str, str], pipe: Pipe | None = None, **how: Any
     ) -> Running:
-        """Start its next incarnation. `how` are further fields of its Task. Raises WorldError."""
+        """Start its next incarnation. `how` are further fields of its Task. Raises
+        InfrastructureError."""
         self.incarnation += 1
         self.killed = self.paused = self.out_of_room = self.was_refused = False
         given = {**environment, **assertions.file_of(self.folder, self.incarnation)}
@@ -503,7 +507,7 @@ class Member:
         """A sentence on what became of the node, with the last lines of its log."""
         try:
             lines = await self.host.call(host_files.tail, self.log)
-        except WorldError as error:
+        except InfrastructureError as error:
             lines = f"({error})"
         return f"node {self.name} {what}; last lines of {self.log}: {lines}"
 
@@ -544,7 +548,8 @@ async def fabric_of(
     Nodes of our own on hosts of their own reach one another directly if the hosts' kernels can do
     all that the plan does to links, else through proxies. Foreign databases know nothing of
     proxies, but on one machine relays can stand between those that learn their peers' addresses
-    from the plan. Raises WorldError where the fabric that the plan asks for is not to be had.
+    from the plan. Raises InfrastructureError where the fabric that the plan asks for is not to be
+    had.
     """
     if hosts.kind == SimulatedHosts.kind:
         return SimulatedFabric()
@@ -570,5 +575,5 @@ async def fabric_of(
         if options.fabric == NFT or database:
             if isinstance(hosts, LocalHosts) and hosts.why:
                 why = f"nodes cannot have networks of their own: {hosts.why}"
-            raise WorldError(f"hosts: {hosts.kind}: links cannot be disturbed here: {why}")
+            raise InfrastructureError(f"hosts: {hosts.kind}: links cannot be disturbed here: {why}")
     return Proxied(names, hosts, options.base_port, str(setup.seed), secret, failed)

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import (
     Command,
@@ -53,8 +53,8 @@ class LiveDriver:
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """Run one test. SIGINT and SIGTERM end it with KeyboardInterrupt, once all is reaped;
-        what `steps` has recorded stays. Raises WorldError where the cluster cannot be started,
-        UserError for an option that is not right."""
+        what `steps` has recorded stays. Raises InfrastructureError where the cluster cannot be
+        started, UserError for an option that is not right."""
         allow_files(len(everyone(setup.system)) * FILES_OF_A_NODE + FILES)
         with run_folder(setup.folder) as folder, fresh_loop() as loop:
             return _run(loop, _Run(setup, steps, on_status, folder))
@@ -113,7 +113,9 @@ class _Run:
             await self._stage.close()
         except TimeoutError:
             if before is None:
-                raise WorldError("some processes have not ended, though they were killed") from None
+                raise InfrastructureError(
+                    "some processes have not ended, though they were killed"
+                ) from None
 
     async def _until_all_is_asked(self) -> None:
         """Run to the end, and ask meanwhile and then for what is promised."""

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.contracts.nemesis import (
@@ -63,10 +63,10 @@ class Stage:
 
     async def open(self) -> None:
         """Start everything; returns when every core has started and can be reached. Raises
-        WorldError."""
+        InfrastructureError."""
         try:
             await self.cluster.open()
-        except WorldError:
+        except InfrastructureError:
             if self.cluster.failed.done():  # what went wrong is a consequence of that
                 self.cluster.failed.result()
             raise
@@ -109,7 +109,7 @@ class Stage:
             outcome = await self._act(action)
         except TimeoutError:
             return Outcome(False, "the machine did not say that it was done")
-        except WorldError as error:
+        except InfrastructureError as error:
             if isinstance(action, Start) and cluster.is_excused(action.node):
                 return Outcome(False, str(error), {"refused": 1})
             if isinstance(action, Start):

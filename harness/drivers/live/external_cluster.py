@@ -22,7 +22,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.install_hints import apt, pip
 from weaklink.harness.contracts.driver import Setup
@@ -112,7 +112,7 @@ class Programs(Cluster):
         self._revived: Counter[NodeId] = Counter()  # how often nodes were started that had ended
 
     async def open(self) -> None:
-        """Start everything; returns when every node is ready. Raises WorldError."""
+        """Start everything; returns when every node is ready. Raises InfrastructureError."""
         self._look_for_library()
         await self.hosts.open()
         parts = {name: self.database.part(name) for name in self._members}
@@ -146,19 +146,19 @@ class Programs(Cluster):
             self._keep(self._ask_now_and_then(member))
 
     async def _start_together(self, members: Collection[Member]) -> None:
-        """Start nodes; returns when they are ready. Raises WorldError."""
+        """Start nodes; returns when they are ready. Raises InfrastructureError."""
         await asyncio.gather(*map(self._spawn, members))
         try:
             async with asyncio.TaskGroup() as group:
                 for member in members:
                     group.create_task(self._until_ready(member))
         except ExceptionGroup as group:  # `except*` would wrap what it raises before Python 3.11.4
-            own = (error for error in group.exceptions if isinstance(error, WorldError))
+            own = (error for error in group.exceptions if isinstance(error, InfrastructureError))
             raise next(own, group) from None
 
     async def _run_to_its_end(self, name: str) -> None:
         """Run what others wait for, such as a migration, on the controller's host. Raises
-        WorldError where it fails, or takes longer than its time."""
+        InfrastructureError where it fails, or takes longer than its time."""
         host, part = self.hosts.own, self.database.part(name)
         if name in self.database.deeds:
             await self._do(name)
@@ -177,26 +177,26 @@ class Programs(Cluster):
             what = f"ended with code {code}"
         if what:
             lines = await host.call(host_files.tail, job.log)
-            raise WorldError(f"{name} {what}; last lines of {job.log}: {lines}")
+            raise InfrastructureError(f"{name} {what}; last lines of {job.log}: {lines}")
 
     async def _do(self, deed: str) -> None:
-        """Do what others wait for, again and again until it is done. Raises WorldError."""
+        """Do what others wait for, again and again until it is done. Raises InfrastructureError."""
         until = time.monotonic() + self.database.wait
         while True:
             try:
                 await self.database.do(deed, self.known[CLIENTS])
                 return
-            except WorldError as error:
+            except InfrastructureError as error:
                 if time.monotonic() > until:
                     what = f"{deed} could not be done in {self.database.wait:g} s"
-                    raise WorldError(f"{what}: {error}") from None
+                    raise InfrastructureError(f"{what}: {error}") from None
             await asyncio.sleep(DO_AGAIN)
 
     async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
         """Start a node again from its folder; returns when it takes connections: whether it can
         serve is another matter, which is waited for only where it has to. Neither is waited for
         while others are down or cut off, for whose return it may wait itself. The proof is its
-        version, where that has been changed. Raises WorldError."""
+        version, where that has been changed. Raises InfrastructureError."""
         member = self._members[node]
         try:
             await self._spawn(member)
@@ -206,7 +206,7 @@ class Programs(Cluster):
                 await self._until(
                     member, _takes_connections, self.database.part(member.name).wait, "up"
                 )
-        except WorldError:
+        except InfrastructureError:
             await self._give_up(member)
             raise
         if serves:
@@ -224,7 +224,8 @@ class Programs(Cluster):
             await asyncio.sleep(LOOK_EVERY)
 
     async def operate(self, action: OfPrograms) -> Outcome:
-        """Do what operators do to databases, and nobody to our own systems. Raises WorldError."""
+        """Do what operators do to databases, and nobody to our own systems. Raises
+        InfrastructureError."""
         if isinstance(action, Finish):
             return await self._finish(action.tag)
         if isinstance(action, Run):
@@ -243,7 +244,7 @@ class Programs(Cluster):
         """Wait for the end of a command, and take note where it has failed."""
         try:
             return Outcome(True, "", await self._operator.finish(tag))
-        except WorldError as error:
+        except InfrastructureError as error:
             self.unhealthy.append(str(error))
             return Outcome(False, str(error))
 
@@ -253,7 +254,7 @@ class Programs(Cluster):
             await self._until(
                 member, _takes_connections, self.database.part(member.name).wait, "up"
             )
-        except WorldError as error:
+        except InfrastructureError as error:
             if member.incarnation == incarnation and not member.killed:
                 await self._give_up(member)
                 if not self.is_excused(member.name):
@@ -269,13 +270,15 @@ class Programs(Cluster):
         others = [other for other in self._members.values() if other is not member]
         return bool(self.tags) or any(o.running is None or o.paused for o in others)
 
-    async def blame(self, node: NodeId, error: WorldError) -> None:
+    async def blame(self, node: NodeId, error: InfrastructureError) -> None:
         """Take note that a node does not run, and of whose doing it is. A program does not say that
         another has its port, so we look; and some cannot begin while others are down or cut off."""
         place, member = self.places[node], self._members[node]
         where = place.address, list(place.ports.values())
         if member.running is None:
-            with contextlib.suppress(WorldError):  # its host is gone, which is news from elsewhere
+            with contextlib.suppress(
+                InfrastructureError
+            ):  # its host is gone, which is news from elsewhere
                 if thief := await member.host.call(taken, *where):
                     error = PortTaken(f"{thief} while {node} was down: {error}")
         restarts = self.database.part(node).restarts
@@ -293,7 +296,9 @@ class Programs(Cluster):
         """Start a node that has ended by itself, unless a fault ends or starts it meanwhile."""
         await asyncio.sleep(REVIVE_AFTER)
         if member.incarnation == incarnation and not (member.killed or member.running):
-            with contextlib.suppress(WorldError):  # which has been told, and is tried again
+            with contextlib.suppress(
+                InfrastructureError
+            ):  # which has been told, and is tried again
                 await self.start(member.name)
 
     def _asks_to_end(self, node: NodeId) -> int:
@@ -335,14 +340,14 @@ class Programs(Cluster):
         return await self._disks.has_refused(member) or member.was_refused
 
     async def dump(self, node: NodeId, limit: float = ANSWER_LIMIT) -> Dump | None:
-        """What a node holds now; raises WorldError where it does not say."""
+        """What a node holds now; raises InfrastructureError where it does not say."""
         try:
             async with asyncio.timeout(limit):
                 holds = await self.database.dump(self.places[node])
             return None if holds is None else dump_of([], holds)
         except Exception as error:
             what = f"did not say what it holds ({error_text(error)})"
-            raise WorldError(await self._members[node].describe(what)) from error
+            raise InfrastructureError(await self._members[node].describe(what)) from error
 
     async def figures(self) -> dict[str, Any]:
         """The figures of any cluster, and which file system the disks were, if any was broken."""
@@ -380,7 +385,7 @@ class Programs(Cluster):
         not say in LAST_LIMIT is left out, for the checker to see."""
         end = time.monotonic() + LAST_LIMIT
         while time.monotonic() < end and member.running is not None:
-            with contextlib.suppress(WorldError):
+            with contextlib.suppress(InfrastructureError):
                 return await self.dump(member.name)
             await asyncio.sleep(0.5)
         return None
@@ -391,12 +396,13 @@ class Programs(Cluster):
         for part in dict.fromkeys((self.database, *map(self.database.part, self._members))):
             if part.library is not None and find_spec(part.library.module) is None:
                 what = f"system {part.name!r} needs the Python library {part.library.module}"
-                raise WorldError(f"{what}: {pip(part.library.package)}")
+                raise InfrastructureError(f"{what}: {pip(part.library.package)}")
 
     async def _look_for_programs(
         self, parts: Mapping[NodeId, Database], *, with_tools: bool = False
     ) -> None:
-        """Raises WorldError that names what is missing, where, and the package that has it."""
+        """Raises InfrastructureError that names what is missing, where, and the package that has
+        it."""
         needs = {
             (self.hosts.of[name], part.name, needed): None
             for name, part in parts.items()
@@ -408,7 +414,7 @@ class Programs(Cluster):
                 what = f"system {whose!r} needs the {kind} {needed.what}"
                 cure = f": {pip(needed.pypi)}" if needed.pypi else ""
                 cure = f": {apt(needed.package)}" if needed.package else cure
-                raise WorldError(f"{host.name}: {what}{cure}")
+                raise InfrastructureError(f"{host.name}: {what}{cure}")
 
     def _laid_out(self) -> dict[NodeId, Place]:
         """A place for each node: the usual ports where a host is a node's alone, else others."""
@@ -507,7 +513,7 @@ class Programs(Cluster):
 
     async def _share_more(self, member: Member) -> None:
         """The same for ports at which a node listens though the plan does not name them; but not
-        for one that several have, each for itself. Raises WorldError."""
+        for one that several have, each for itself. Raises InfrastructureError."""
         if not (self._at_localhost and isinstance(self.hosts, Namespaces)):
             return
         async with self._leading:
@@ -545,10 +551,11 @@ class Programs(Cluster):
     async def _nft(self, host: Host, command: Sequence[str], text: str) -> None:
         result = await host.run(command, input=text.encode())
         if result.code:
-            raise WorldError(f"{host.name}: {result.complaint}")
+            raise InfrastructureError(f"{host.name}: {result.complaint}")
 
     async def _until_ready(self, member: Member) -> None:
-        """Raises WorldError, with the last lines of its log, where it does not become ready."""
+        """Raises InfrastructureError, with the last lines of its log, where it does not become
+        ready."""
         part = self.database.part(member.name)
         greeting, begun = part.greeting, time.monotonic()
 
@@ -556,7 +563,7 @@ class Programs(Cluster):
             if greeting:
                 log = await member.host.call(host_files.read, member.log)
                 if greeting.encode() not in log:
-                    raise WorldError(f"its log does not say {greeting!r}")
+                    raise InfrastructureError(f"its log does not say {greeting!r}")
             if not place.ports and time.monotonic() < begun + SETTLED and not greeting:
                 return False
             await _takes_connections(place)
@@ -587,10 +594,10 @@ class Programs(Cluster):
                 raise await self._failed(member, f"not {what} in {limit:g} s ({why})")
             await asyncio.sleep(LOOK_EVERY)
 
-    async def _failed(self, member: Member, what: str) -> WorldError:
+    async def _failed(self, member: Member, what: str) -> InfrastructureError:
         """The error that a node has not come up, with all that may be its cause."""
         said = await member.describe(what)
-        return WorldError("\n".join([said, *await self._missed(member.host)]))
+        return InfrastructureError("\n".join([said, *await self._missed(member.host)]))
 
     async def _ask_now_and_then(self, member: Member) -> None:
         """Keep `roles` up to date: the database says so when it is asked, not by itself.
@@ -612,7 +619,7 @@ class Programs(Cluster):
             if role is not None:
                 is_sure = role == before or not (has_terms and role.name == "leader" and role.epoch)
                 self.roles.take(member.name, role, is_sure=is_sure, is_term=has_terms)
-            with contextlib.suppress(WorldError):  # the machine is busy: next time
+            with contextlib.suppress(InfrastructureError):  # the machine is busy: next time
                 await self._share_more(member)
             await asyncio.sleep(every if is_sure else ASK_EVERY)
 
@@ -623,7 +630,7 @@ async def _why_not(asked: Awaitable[bool]) -> str:
     try:
         async with asyncio.timeout(ASK_LIMIT):
             return "" if await asked else "it says so itself"
-    except WorldError as error:
+    except InfrastructureError as error:
         return str(error)
     except Exception as error:
         first_line = str(error).splitlines()[:1]

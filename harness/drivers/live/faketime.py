@@ -17,7 +17,7 @@ import struct
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import ClockFault, Nemesis, Outcome, moves_clocks
 from weaklink.harness.drivers.live import clocks, node_faults
 from weaklink.harness.drivers.live.cluster import Member
@@ -43,13 +43,13 @@ class ProgramClocks:
 
     async def make_ready(self, member: Member, programs: Sequence[str]) -> dict[str, str]:
         """The environment in which a node that consists of these programs has to start. Raises
-        WorldError where its clock cannot be moved."""
+        InfrastructureError where its clock cannot be moved."""
         environment: dict[str, str] = {}
         for program in programs if self._preloads else ():
             try:
                 environment |= await member.host.call(prepare, member.folder, program)
-            except WorldError as error:
-                raise WorldError(f"node {member.name}: {error}") from None
+            except InfrastructureError as error:
+                raise InfrastructureError(f"node {member.name}: {error}") from None
         return environment
 
     async def set_clock(self, action: ClockFault, member: Member) -> Outcome:
@@ -80,11 +80,11 @@ async def _read(member: Member) -> ClockShows:
 
 def prepare(folder: str, program: str) -> dict[str, str]:
     """What a program is to find in its environment, so that it reads the clock of this node's
-    folder. Builds the library where that was not done yet. Raises WorldError where the program
-    cannot be reached so, or there is no C compiler."""
+    folder. Builds the library where that was not done yet. Raises InfrastructureError where the
+    program cannot be reached so, or there is no C compiler."""
     why = unreachable(program)
     if why:
-        raise WorldError(f"the clock of {program} cannot be moved: {why}")
+        raise InfrastructureError(f"the clock of {program} cannot be moved: {why}")
     library = built("faketime.c", shared=True)
     path = Path(folder) / clocks.FILE
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -97,7 +97,7 @@ def sharing(environment: Mapping[str, str]) -> dict[str, str]:
     user; unchanged where there is no C compiler."""
     try:
         libraries = [environment.get("LD_PRELOAD", ""), str(built("reuseport.c", shared=True))]
-    except WorldError:
+    except InfrastructureError:
         return dict(environment)
     return {**environment, "LD_PRELOAD": ":".join(filter(None, libraries))}
 

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.permissions import is_private
 from weaklink.harness.drivers.live.hosts.bootstrap import cache
 from weaklink.harness.drivers.live.hosts.probe import which
@@ -20,15 +20,15 @@ LIMIT = 60.0  # seconds
 
 def built(source: str | Path, *, shared: bool = False, packages: Sequence[str] = ()) -> Path:
     """The program, or shared library, made of one of the C files in native/, or of another one by
-    its whole path, with the flags that pkg-config has for `packages`. Raises WorldError that says
-    how to get what is missing."""
+    its whole path, with the flags that pkg-config has for `packages`. Raises InfrastructureError
+    that says how to get what is missing."""
     path = SOURCES / source
     flags = ["-O2", "-Wall", *(["-shared", "-fPIC"] if shared else [])]
     key = hashlib.sha256(path.read_bytes() + repr((flags, packages)).encode()).hexdigest()[:16]
     try:
         folder = Path(cache("native"))
     except OSError as error:
-        raise WorldError(f"{path.name} cannot be built: {error}") from None
+        raise InfrastructureError(f"{path.name} cannot be built: {error}") from None
     binary = folder / f"{path.stem}-{key}{'.so' if shared else ''}"
     if not (binary.exists() and is_private(str(binary))):
         _build(path, binary, [*flags, *_flags(path.name, packages)], packages)
@@ -46,13 +46,13 @@ def _flags(source: str, packages: Sequence[str]) -> list[str]:
             timeout=LIMIT,
         )
     except FileNotFoundError:
-        raise WorldError(
+        raise InfrastructureError(
             f"{source} needs pkg-config to be built: apt-get install pkg-config"
         ) from None
     if result.returncode:
         names = " ".join(packages)
         wanted = " ".join(f"lib{name}-dev" for name in packages)
-        raise WorldError(f"{source} needs {names} to be built: apt-get install {wanted}")
+        raise InfrastructureError(f"{source} needs {names} to be built: apt-get install {wanted}")
     return result.stdout.split()
 
 
@@ -61,12 +61,12 @@ def _build(path: Path, binary: Path, flags: Sequence[str], packages: Sequence[st
     time."""
     compiler = which("cc") or which("gcc")
     if compiler is None:
-        raise WorldError(f"{path.name} needs a C compiler: apt-get install gcc libc6-dev")
+        raise InfrastructureError(f"{path.name} needs a C compiler: apt-get install gcc libc6-dev")
     half = binary.with_name(f"{binary.name}.{os.getpid()}")
     command = [compiler, str(path), "-o", str(half), *flags]
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
     if done.returncode:
         half.unlink(missing_ok=True)
-        raise WorldError(f"{path.name} cannot be built: {done.stderr.strip()}")
+        raise InfrastructureError(f"{path.name} cannot be built: {done.stderr.strip()}")
     half.chmod(0o755)
     half.replace(binary)

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import (
     FULL,
     BumpClock,
@@ -95,7 +95,7 @@ async def touch_disk(action: DiskFault, call: Call, wal: Path) -> Outcome:
     elif isinstance(action, Corrupt):
         try:
             return Outcome(True, "", await call(log.corrupt, str(wal), action.place, action.last))
-        except WorldError as error:
+        except InfrastructureError as error:
             return Outcome(False, f"{action.node}: {error}")
     elif action.what == FULL:
         return Outcome(True, "", await call(log.fill, str(wal), False))

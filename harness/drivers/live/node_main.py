@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
@@ -105,7 +105,7 @@ class Node:
         self._network = Network(me, begin.peers, Codec(system.message), self._received, door)
         try:
             ports = await self._network.listen(begin.address, begin.ports)
-        except WorldError as error:
+        except InfrastructureError as error:
             self.channel.send(control_channel.Failed(str(error), isinstance(error, PortTaken)))
             return
         gc.freeze()  # what is built now stays: the collector need not look at it again
@@ -118,7 +118,7 @@ class Node:
         self._clock.origin, self._clock.ahead = go.origin, go.ahead
         try:
             stored = self._disk.load()
-        except WorldError as error:
+        except InfrastructureError as error:
             self._log(str(error))
             self._core = None
             self.channel.send(control_channel.Failed(f"node {self._me} cannot start: {error}"))
@@ -238,7 +238,8 @@ class Network:
         self._clients: Connection | None = None
 
     async def listen(self, address: str, ports: tuple[int, int]) -> tuple[int, int]:
-        """Take connections; the two ports (nodes, clients) it really has. Raises WorldError."""
+        """Take connections; the two ports (nodes, clients) it really has. Raises
+        InfrastructureError."""
         who = f"node {self._me} asked for it"
         nodes = await self._door.listen(self._incoming, (address, ports[0]), who)
         clients = await self._door.listen(self._client, (address, ports[1]), who)

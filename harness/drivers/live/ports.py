@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Place
 
 FREE = range(20_000, 30_000)  # ports that the machine gives nobody by itself
@@ -26,7 +26,7 @@ LISTENS = "0A"  # a socket's state in /proc/net/tcp
 
 
 class Reserved:
-    """The ports of one node. Raises WorldError where another has one of them."""
+    """The ports of one node. Raises InfrastructureError where another has one of them."""
 
     def __init__(self, place: Place) -> None:
         self._place = place
@@ -36,7 +36,9 @@ class Reserved:
             ours = self._held[port] = socket.socket()
             if refusal := _refusal(ours, place.address, port):
                 self.close()
-                raise WorldError(f"port {port} is {refusal}: node {place.name} asked for it")
+                raise InfrastructureError(
+                    f"port {port} is {refusal}: node {place.name} asked for it"
+                )
 
     def share(self) -> None:
         """The node listens where clients come. If its program shares that port with us, it always
@@ -64,7 +66,7 @@ class Reserved:
 
 
 def free(address: str, count: int) -> list[int]:
-    """So many ports that nobody has at this moment. Raises WorldError."""
+    """So many ports that nobody has at this moment. Raises InfrastructureError."""
     ports: list[int] = []
     for port in random.SystemRandom().sample(FREE, len(FREE)):
         if len(ports) == count:
@@ -72,7 +74,7 @@ def free(address: str, count: int) -> list[int]:
         with socket.socket() as ours, suppress(OSError):
             ours.bind((address, port))  # refused also where another waits to listen
             ports.append(port)
-    raise WorldError(f"there are no {count} free ports between {FREE[0]} and {FREE[-1]}")
+    raise InfrastructureError(f"there are no {count} free ports between {FREE[0]} and {FREE[-1]}")
 
 
 def taken(address: str, ports: Sequence[int]) -> str:

@@ -18,7 +18,7 @@ from typing import NamedTuple, cast
 from msgspec import json
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Outcome, Shape
@@ -121,10 +121,11 @@ class Speakers(Cluster):
         self._ears[member.name].open()
 
     async def _greet(self, member: Member, greetings: Sequence[Body]) -> None:
-        """Tell a program this, one after the other, and wait for its answers. Raises WorldError."""
+        """Tell a program this, one after the other, and wait for its answers. Raises
+        InfrastructureError."""
         for number, body in enumerate(greetings, 1):
             if member.running is None:
-                raise WorldError(await member.describe("ended by itself"))
+                raise InfrastructureError(await member.describe("ended by itself"))
             what = f"{body['type']!r}"
             answer = member.answer = asyncio.get_running_loop().create_future()
             greeting = Envelope(HARNESS, member.name, {**body, "msg_id": number})
@@ -134,11 +135,13 @@ class Speakers(Cluster):
                     reply: Body = await answer
             except TimeoutError:
                 silent = f"did not answer {what} in {READY_LIMIT:.0f} s"
-                raise WorldError(await member.describe(silent)) from None
+                raise InfrastructureError(await member.describe(silent)) from None
             finally:
                 member.answer = None
             if reply.get("type") == "error":
-                raise WorldError(await member.describe(f"answered {what} with an error: {reply}"))
+                raise InfrastructureError(
+                    await member.describe(f"answered {what} with an error: {reply}")
+                )
 
     async def _last_dump(self, member: Member) -> Dump | None:
         return None  # nobody knows how to ask a program what it holds
@@ -231,7 +234,7 @@ class Speakers(Cluster):
             "standard error for everything else"
         )
         if member.answer is not None and not member.answer.done():
-            member.answer.set_exception(WorldError(text))
+            member.answer.set_exception(InfrastructureError(text))
         elif member.name not in self._accused:
             self.unhealthy.append(text)
         self._accused.add(member.name)

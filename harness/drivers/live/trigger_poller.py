@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
@@ -33,7 +33,7 @@ async def look_out(
     before: dict[str, list[int]] | None = None
     while True:
         begun = time.monotonic()
-        with suppress(WorldError):  # its host is gone, which is news from elsewhere
+        with suppress(InfrastructureError):  # its host is gone, which is news from elsewhere
             if awaited.has(LOGS):
                 read, more = await host.call(host_files.grown, log, read)
                 awaited.log(node, more)

@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos, duration, show
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.contracts.nemesis import Cut
 from weaklink.harness.drivers.process_sim.host import EPOCH, Host, Process
 from weaklink.harness.drivers.process_sim.simulator import World
@@ -81,7 +81,7 @@ class Scene:
     ) -> Program:
         """Start a command that runs Python, or call a function with `args` in a process of its own.
         It begins with the next `run`, on a host that others reach by this name. `env` are variables
-        beside those of the test. Raises WorldError where it cannot be started."""
+        beside those of the test. Raises InfrastructureError where it cannot be started."""
         __tracebackhide__ = True
         given = {name: it for name, it in os.environ.items() if not name.startswith("PYTEST")}
         given |= {**SAME, "PYTHONUNBUFFERED": "1", **(env or {})}
@@ -104,8 +104,8 @@ class Scene:
         until: Program | Callable[[], object] | None = None,
     ) -> None:
         """Let time pass: `for_` so long ("2s", or seconds), or `until` a program has ended or a
-        function says something true. Raises WorldError where it has not within that time, or within
-        ten minutes."""
+        function says something true. Raises InfrastructureError where it has not within that time,
+        or within ten minutes."""
         __tracebackhide__ = True
         self._runs += 1
         self._is_late = False
@@ -122,7 +122,7 @@ class Scene:
             what = "`until` has not come true"
             if isinstance(until, Program):
                 what = f"{until.name} has not ended"
-            raise WorldError(f"{what} within {show(limit)}")
+            raise InfrastructureError(f"{what} within {show(limit)}")
 
     def pause(self, *hosts: str) -> None:
         """Have nothing run on these hosts until `heal`, as if their machines stood still."""

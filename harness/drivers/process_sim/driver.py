@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from weaklink.harness.base.durations import SECOND, US, Nanos, show
-from weaklink.harness.base.errors import WeaklinkError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.external_system import foreign
@@ -171,7 +171,7 @@ class _Run:
         }
 
     def drive(self, libraries: Sequence[str]) -> Ending:
-        """Run the controller to its end, whose clients use these. Raises WorldError."""
+        """Run the controller to its end, whose clients use these. Raises InfrastructureError."""
         theirs = os.environ.get("PYTHONPATH", "")
         ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
         log = str(self._told[1] / "controller.log")
@@ -183,7 +183,7 @@ class _Run:
             raise self._ending
         if self._ending is None:
             what = f"the controller ended with code {self._controller.code}"
-            raise WorldError(f"{what}; its log: {log}")
+            raise InfrastructureError(f"{what}; its log: {log}")
         return self._ending
 
     def written(self) -> Iterator[str]:
@@ -250,7 +250,7 @@ class _Run:
             process = self._world.start(
                 host, task.argv, given, folder=task.cwd, log=task.log, name=task.name, kind=kind
             )
-        except WorldError as error:
+        except InfrastructureError as error:
             return "wrong", str(error)
         self._started[process.number] = process
         return process.number

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
@@ -191,8 +191,8 @@ class Process:
             self._line.sendall(len(frame).to_bytes(4, "little") + frame)
 
     def hear(self) -> tuple[str, Nanos | None, list[Item]]:
-        """What it says next. Raises EOFError where it has ended, and WorldError where it thinks for
-        too long."""
+        """What it says next. Raises EOFError where it has ended, and InfrastructureError where it
+        thinks for too long."""
         assert self._line is not None
         heard = self._heard
         try:
@@ -206,7 +206,7 @@ class Process:
             what = f"{self.name} has thought for {PATIENCE:g} s without waiting for anything"
             pidfd_send_signal(self._handle, signal.SIGSYS)  # it says where it is, and ends
             _ends(self._handle, ENDING)
-            raise WorldError(f"{what}, in {self.place() or 'C code'}") from None
+            raise InfrastructureError(f"{what}, in {self.place() or 'C code'}") from None
         except ConnectionResetError:
             raise EOFError from None
         said: tuple[str, Nanos | None, list[Item]] = marshal.loads(heard[4:size])

@@ -22,7 +22,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import clocks, faketime
 from weaklink.harness.drivers.live.control_file import mapped
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
@@ -126,11 +126,13 @@ class Beside(Process):
         floor: str,
     ) -> None:
         """Have everything ready for its first turn, in which it starts; its own library takes the
-        place of the `floor`. Raises WorldError."""
+        place of the `floor`. Raises InfrastructureError."""
         try:
             library = built(SOURCE, shared=True)
-        except WorldError as error:
-            raise WorldError(f"{self.name} cannot stand beside the simulation: {error}") from None
+        except InfrastructureError as error:
+            raise InfrastructureError(
+                f"{self.name} cannot stand beside the simulation: {error}"
+            ) from None
         self._folder = f"{environment['TMPDIR']}/{self.number}"
         os.makedirs(f"{self._folder}/from")
         with open(f"{self._folder}/page", "w+b") as file:
@@ -156,8 +158,8 @@ class Beside(Process):
             self._frame = self._think.send(items[0])
 
     def hear(self) -> Frame:
-        """What came of it. Raises EOFError where it has ended, and WorldError where it does not
-        come to rest."""
+        """What came of it. Raises EOFError where it has ended, and InfrastructureError where it
+        does not come to rest."""
         frame, self._frame = self._frame, None
         if frame is None:
             raise EOFError
@@ -227,7 +229,9 @@ class Beside(Process):
                     start_new_session=True,
                 )
             except OSError as error:
-                raise WorldError(f"{self.name}: {error.strerror}: {error.filename}") from None
+                raise InfrastructureError(
+                    f"{self.name}: {error.strerror}: {error.filename}"
+                ) from None
 
     def _take(self, what: str, *rest: Any) -> None:
         """Something that has arrived."""
@@ -346,14 +350,14 @@ class Beside(Process):
             self._sync(self.host.disk)
 
     def _sleep(self) -> None:
-        """Wait until it is at rest, or has ended. Raises WorldError."""
+        """Wait until it is at rest, or has ended. Raises InfrastructureError."""
         assert self.popen is not None
         end, naps = time.monotonic() + PATIENCE, 0
         while self.popen.poll() is None and not self._rest.has_come(self.popen.pid):
             naps += 1
             time.sleep(min(naps * NAP, LONGEST_NAP))
             if time.monotonic() > end:
-                raise WorldError(f"{self.name} has not come to rest in {PATIENCE:g} s")
+                raise InfrastructureError(f"{self.name} has not come to rest in {PATIENCE:g} s")
         if self.popen.returncode is not None:  # so nobody is left to be woken
             self._rest.pids.clear()
         if self._handle < 0 and 1 in self._rest.pids:

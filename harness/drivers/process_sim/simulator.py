@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import MS, US, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.native_build import built
 from weaklink.harness.drivers.process_sim import seccomp
 from weaklink.harness.drivers.process_sim.fork_server import INSIDE, VARIABLE
@@ -76,7 +76,7 @@ class World:
         self.floor = self.lacks = ""
         try:
             self.floor = str(built(FLOOR, shared=True))
-        except WorldError as error:
+        except InfrastructureError as error:
             self.lacks = str(error)
             self.notes[f"{PARTLY}: {error}"] = None
         compileall.compile_dir(INSIDE, quiet=2)  # else the first process differs from all others
@@ -120,11 +120,13 @@ class World:
         heapq.heappush(self._queue, (when, self._events, do, args))
 
     def run(self) -> None:
-        """Until somebody says that it `is_over`. Raises WorldError where nothing is left to
-        happen."""
+        """Until somebody says that it `is_over`. Raises InfrastructureError where nothing is left
+        to happen."""
         while not self.is_over:
             if not self._queue:
-                raise WorldError("everybody in the simulated world waits for somebody else")
+                raise InfrastructureError(
+                    "everybody in the simulated world waits for somebody else"
+                )
             when, _, do, args = heapq.heappop(self._queue)
             self.now = max(self.now, when)
             do(*args)
@@ -173,10 +175,10 @@ class World:
         name: str = "",
         kind: type[Process] = Process,
     ) -> Process:
-        """Start a program on a host. Raises WorldError where it is not of that kind: a Process
-        runs Python."""
+        """Start a program on a host. Raises InfrastructureError where it is not of that kind: a
+        Process runs Python."""
         if kind is Process and (hiding := HIDING.search(" ".join(command))):
-            raise WorldError(f"{name or host} is started with {hiding[1]}: {ONLY_PYTHON}")
+            raise InfrastructureError(f"{name or host} is started with {hiding[1]}: {ONLY_PYTHON}")
         process = self._new(self.hosts[host], 0, name or host, kind)
         temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
@@ -186,7 +188,9 @@ class World:
             process.launch(command, environment, folder, log, self.floor)
         except OSError as error:
             del self.processes[process.number]
-            raise WorldError(f"{process.name}: {error.strerror}: {error.filename}") from None
+            raise InfrastructureError(
+                f"{process.name}: {error.strerror}: {error.filename}"
+            ) from None
         self._coming.append(process)
         self._let_in()
         return process
@@ -290,8 +294,8 @@ class World:
         self._coming.clear()
 
     def _give_up(self, is_late: bool) -> None:
-        """Of processes that have ended without coming in, parents are told. Raises WorldError for
-        one that was started from here, and for any that `is_late`."""
+        """Of processes that have ended without coming in, parents are told. Raises
+        InfrastructureError for one that was started from here, and for any that `is_late`."""
         for process in [process for process in self._coming if not process.is_in]:
             if not process.has_ended and not is_late:
                 continue
@@ -303,7 +307,9 @@ class World:
                     what = f"{process.name} has not begun any Python in {PATIENCE:g} s"
                 elif process.code == seccomp.ENDED:
                     what = f"{process.name} opened a socket before any Python began"
-                raise WorldError(f"{what}: {ONLY_PYTHON}; last lines of its log: {process.tail()}")
+                raise InfrastructureError(
+                    f"{what}: {ONLY_PYTHON}; last lines of its log: {process.tail()}"
+                )
 
     def _left(self, process: Process) -> None:
         """Who had come in has ended. A shell that started it may start another."""
@@ -346,16 +352,16 @@ class World:
             self._outside(process)
 
     def _outside(self, process: Process, program: str = "") -> None:
-        """Raises WorldError: a program, or else some library in this process, has tried to open a
-        socket of the real machine."""
+        """Raises InfrastructureError: a program, or else some library in this process, has tried to
+        open a socket of the real machine."""
         if program:
             what = f"{process.name} has started {program}, which opened a socket"
-            raise WorldError(f"{what}: {ONLY_PYTHON}")
+            raise InfrastructureError(f"{what}: {ONLY_PYTHON}")
         where, known = process.place(), self._suspects.get(process.name, {})
         named = [name for name in known if f"/{name}/" in where] or [*known]
         instead = " or ".join(filter(None, map(known.get, named))) or "a library in pure Python"
         whose = f" of {' or '.join(named)}" if named else ""
-        raise WorldError(
+        raise InfrastructureError(
             f"{process.name} used a socket in C code{whose}{f' in {where}' if where else ''}, "
             f"which cannot be simulated. Use {instead}, or run it live (--driver live)"
         )

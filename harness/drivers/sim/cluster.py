@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.service_time import Service
 from weaklink.harness.contracts.state_machine import (
@@ -222,10 +222,10 @@ class Disk:
 
     def load(self) -> tuple[Record, ...]:
         """The records. A damaged one that is the last is taken for torn, and dropped; raises
-        WorldError where others follow it."""
+        InfrastructureError where others follow it."""
         place, end = self.damaged, len(self.records) - 1
         if place is not None and place < end:
-            raise WorldError(f"record {place + 1} is damaged, and {end - place} follow it")
+            raise InfrastructureError(f"record {place + 1} is damaged, and {end - place} follow it")
         if place is not None:
             del self.records[place:]
             self.damaged = None

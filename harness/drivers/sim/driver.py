@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import AN_HOUR, MS, SECOND, US, Nanos
-from weaklink.harness.base.errors import InvariantViolated, WorldError
+from weaklink.harness.base.errors import InfrastructureError, InvariantViolated
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import (
     Command,
@@ -420,7 +420,7 @@ class SimRun:
         node = self.nodes[name]
         try:
             stored = node.disk.load()
-        except WorldError as error:
+        except InfrastructureError as error:
             self.journal.line(node.name, self.time(), "refuses to start:", {"why": error})
             return Outcome(False, f"{node.name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import httpx
 from msgspec import UNSET, Struct, UnsetType
 
-from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import Client, Place, error_text, value_of
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.http_transport import Connection
@@ -133,7 +133,7 @@ class HttpClient:
                 words |= self._kept(call, words, answer)
             except Refused as error:
                 raise (_half_done(error) if has_changed else error) from None
-            except (WorldError, OSError, Unsure) as error:
+            except (InfrastructureError, OSError, Unsure) as error:
                 if has_changed or not call.get:
                     raise
                 raise Refused("unavailable", error_text(error)) from error
@@ -216,7 +216,7 @@ def _half_done(error: Refused) -> Refused | Unsure:
 
 
 def _read(call: Http, way: str, words: Mapping[str, Any], answer: httpx.Response) -> Any:
-    """What an answer has at this way; None where it may be missing. Raises WorldError."""
+    """What an answer has at this way; None where it may be missing. Raises InfrastructureError."""
     way = written(way, words)
     kind, _, header = way.partition(".")
     if kind == "headers" and header in answer.headers:
@@ -231,7 +231,7 @@ def _read(call: Http, way: str, words: Mapping[str, Any], answer: httpx.Response
             return None
         said = shortened(answer.text, 200)
         what = f"{answer.request.method} {answer.request.url.path}: {said!r}"
-        raise WorldError(f"there is no {way!r} in the answer to {what}") from None
+        raise InfrastructureError(f"there is no {way!r} in the answer to {what}") from None
 
 
 def _is_missing(call: Http, answer: httpx.Response) -> bool:

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import Client, Place
 from weaklink.harness.drivers.live.hosts.probe import for_command
 from weaklink.harness.history.op import Op, ok
@@ -40,7 +40,7 @@ class ByLines:
         self._words(Place("n1", "", {"client": 0}))
 
     async def open(self, place: Place) -> Client:
-        """A client whose program has begun to read what it is asked. Raises WorldError."""
+        """A client whose program has begun to read what it is asked. Raises InfrastructureError."""
         client = LinesClient(self._words(place), place)
         try:
             await client.begin()
@@ -78,7 +78,7 @@ class LinesClient:
         """Hand over an operation."""
         try:
             await self.begin()
-        except (WorldError, OSError) as error:
+        except (InfrastructureError, OSError) as error:
             raise Refused("unavailable", error) from error
         program = self._program
         assert program is not None
@@ -102,16 +102,16 @@ class LinesClient:
 
     async def _answer(self, program: _Program) -> _Line:
         """The answer to the last request; those to older ones, which nobody waits for, are passed
-        over. Raises EOFError, and WorldError for a line that is no answer."""
+        over. Raises EOFError, and InfrastructureError for a line that is no answer."""
         while True:
             line = await program.read()
             self._silent = 0
             try:
                 answer = msgspec.json.decode(line, type=_Line)
             except msgspec.MsgspecError as error:
-                raise WorldError(f"the client printed {_shown(line)}: {error}") from None
+                raise InfrastructureError(f"the client printed {_shown(line)}: {error}") from None
             if answer.id > self._count or answer.type not in ("ok", "fail", "info"):
-                raise WorldError(f"the client printed {_shown(line)}, which is no answer")
+                raise InfrastructureError(f"the client printed {_shown(line)}, which is no answer")
             if answer.id == self._count:
                 return answer
 
@@ -161,7 +161,8 @@ class _Program:
 
 async def _begun(command: list[str]) -> _Program:
     """A program that reads its standard input: the time that it takes to start is no operation's.
-    It finds a space there, which does not matter before a line of JSON. Raises WorldError."""
+    It finds a space there, which does not matter before a line of JSON. Raises
+    InfrastructureError."""
     theirs, ours = os.pipe()
     process = None
     try:
@@ -178,7 +179,7 @@ async def _begun(command: list[str]) -> _Program:
             while _unread(theirs):
                 if process.returncode is not None:
                     what = f"ended with code {process.returncode} before it read anything"
-                    raise WorldError(f"the client {command[0]} {what}")
+                    raise InfrastructureError(f"the client {command[0]} {what}")
                 await asyncio.sleep(LOOK_EVERY)
         file, ours = os.fdopen(ours, "wb", 0), -1
         loop = asyncio.get_running_loop()
@@ -191,7 +192,7 @@ async def _begun(command: list[str]) -> _Program:
             await process.wait()
         if isinstance(error, TimeoutError):
             what = f"the client {command[0]} did not read its standard input"
-            raise WorldError(f"{what} in {BEGIN_LIMIT:g} s") from None
+            raise InfrastructureError(f"{what} in {BEGIN_LIMIT:g} s") from None
         raise
     finally:
         os.close(theirs)

@@ -14,7 +14,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Client, Library, Place
 from weaklink.harness.history.op import Op
 from weaklink.systems.external import galera, postgres, sql
@@ -112,20 +112,20 @@ class BySql:
 
     async def log_in(self, place: Place) -> None:
         """Connect and leave again: a port that is open may belong to a server that still starts.
-        Raises WorldError."""
+        Raises InfrastructureError."""
         try:
             (await self._session(place)).close()
         except sql.Failed as failed:
-            raise WorldError(f"no login: {failed}") from failed
+            raise InfrastructureError(f"no login: {failed}") from failed
 
     async def prepare(self, place: Place) -> None:
-        """Run what is left of `setup`. Raises WorldError."""
+        """Run what is left of `setup`. Raises InfrastructureError."""
         while self._setup:
             try:
                 with closing(await self._session(place)) as session:
                     await session.run(self._setup[0].replace("%", "%%"))
             except sql.Failed as failed:
-                raise WorldError(f"{failed}: {self._setup[0]}") from failed
+                raise InfrastructureError(f"{failed}: {self._setup[0]}") from failed
             self._setup = self._setup[1:]
 
     async def open(self, place: Place) -> Client:

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts.host import GONE, Task
 from weaklink.harness.drivers.live.hosts.local import environment
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
@@ -82,7 +82,7 @@ async def _visit(results: Path) -> SshHost:
         sleeps = await host.start(replace(task, argv=("sleep", "600")))
         assert await sleeps.peak_mb() > 0
         await sleeps.make(GONE)
-        with pytest.raises(WorldError, match=re.escape("near: [Errno 2]")):
+        with pytest.raises(InfrastructureError, match=re.escape("near: [Errno 2]")):
             await host.call(os.listdir, f"{folder}/missing")
         await host.fetch()
     finally:

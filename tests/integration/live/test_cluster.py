@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.contracts.nemesis import Kill, Pause, Resume, Start, Wipe
 from weaklink.harness.drivers.live.cluster import Cluster
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -93,7 +93,7 @@ def test_node_that_ends_at_start_is_named_with_the_last_lines_of_its_log(
 ) -> None:
     (tmp_path / "crashing_system.py").write_text(CRASHING)
     monkeypatch.syspath_prepend(str(tmp_path))
-    with pytest.raises(WorldError) as error:
+    with pytest.raises(InfrastructureError) as error:
         tell(LiveDriver(), nothing, system="crashing_system:System", folder=tmp_path / "run")
     text = str(error.value)
     assert text.startswith("node n2 ended by itself (exit code 1); last lines of ")
@@ -103,7 +103,7 @@ def test_node_that_ends_at_start_is_named_with_the_last_lines_of_its_log(
 
 def test_port_in_use_is_named_with_who_asked_for_it(ports: list[int], tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", ports[0])):
-        with pytest.raises(WorldError) as error:
+        with pytest.raises(InfrastructureError) as error:
             tell(LiveDriver(), nothing, folder=tmp_path, options={"base_port": ports[0]})
     who = "the proxy asked for it for the link clients -> n1"
     assert str(error.value) == f"port {ports[0]} is in use: {who}"
@@ -166,7 +166,7 @@ def test_no_node_is_blamed_for_a_fault_that_we_cannot_carry_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(self: Cluster, node: str) -> Any:
-        raise WorldError("no such device")
+        raise InfrastructureError("no such device")
 
     monkeypatch.setattr(Cluster, "pause", fail)
 

@@ -14,7 +14,7 @@ from tests.support.live.leaked_processes import processes
 from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.contracts.driver import SystemSpec
@@ -172,7 +172,7 @@ def test_missing_program_is_named_with_its_package(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with_database(monkeypatch, needs=(needed,))
-    with pytest.raises(WorldError, match=f"no-such-program: {cure}"):
+    with pytest.raises(InfrastructureError, match=f"no-such-program: {cure}"):
         run(tiny, tmp_path)
     assert not processes(token)
 
@@ -182,7 +182,9 @@ def test_missing_library_is_named_with_what_installs_it(
     tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with_database(monkeypatch, library=Library("no_such_library", "no-such-package"))
-    with pytest.raises(WorldError, match=r"no_such_library: \S+ -m pip install no-such-package"):
+    with pytest.raises(
+        InfrastructureError, match=r"no_such_library: \S+ -m pip install no-such-package"
+    ):
         run(tiny, tmp_path)
 
 
@@ -192,7 +194,9 @@ def test_taken_port_is_named(tiny: Plan, tmp_path: Path, ports: list[int], token
         other.bind(("127.0.0.1", ports[0]))
         other.listen()
         plan = changed(tiny, options={"base_port": ports[0]})
-        with pytest.raises(WorldError, match=rf"port {ports[0]} is in use: node n1 asked for it"):
+        with pytest.raises(
+            InfrastructureError, match=rf"port {ports[0]} is in use: node n1 asked for it"
+        ):
             run(plan, tmp_path)
     assert not processes(token)
 
@@ -206,7 +210,9 @@ def test_node_that_ends_before_it_is_ready_is_quoted(
     broken = tmp_path / "broken.py"
     broken.write_text("import sys; sys.exit('it had enough')")
     monkeypatch.setattr(module, "SERVER", broken)
-    with pytest.raises(WorldError, match=r"(?s)n1 ended before it was ready.*it had enough"):
+    with pytest.raises(
+        InfrastructureError, match=r"(?s)n1 ended before it was ready.*it had enough"
+    ):
         run(tiny, tmp_path)
     assert not processes(token)
 
@@ -219,7 +225,9 @@ def test_node_that_is_never_ready_is_named_with_what_ready_raised(
         raise RuntimeError("the moon is wrong")
 
     with_database(monkeypatch, ready=ready, wait=0.5)
-    with pytest.raises(WorldError, match=r"n1 not ready in 0\.5 s \(RuntimeError: the moon is wr"):
+    with pytest.raises(
+        InfrastructureError, match=r"n1 not ready in 0\.5 s \(RuntimeError: the moon is wr"
+    ):
         run(tiny, tmp_path)
     assert not processes(token)
 
@@ -241,7 +249,9 @@ def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
     monkeypatch.setattr(cluster, "why_not_as_local", lambda: "the kernel says no")
     parted = changed(tiny, nodes=2, nemesis=(Named("partition", {"at": "0s", "for": "1s"}),))
     assert not build.validate(parted)
-    with pytest.raises(WorldError, match=r"nodes cannot have networks of their own: the kernel sa"):
+    with pytest.raises(
+        InfrastructureError, match=r"nodes cannot have networks of their own: the kernel sa"
+    ):
         run_plan(parted, RunOptions(results=tmp_path))
 
 

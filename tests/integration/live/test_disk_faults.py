@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Action, Crash, Kill, MendDisk, SlowDisk, Start
 from weaklink.harness.drivers.live.clocks import NodeClock, set_clock
 from weaklink.harness.drivers.live.disks.wal import (
@@ -118,10 +118,10 @@ def test_damaged_record_is_never_the_last_unless_it_is_asked_for(
 
 def test_too_few_records_are_not_damaged(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
-    with pytest.raises(WorldError, match="too few records"):
+    with pytest.raises(InfrastructureError, match="too few records"):
         corrupt(str(wal), 0.0, True)
     wal.write_bytes(framed(b"one"))
-    with pytest.raises(WorldError, match="too few records"):
+    with pytest.raises(InfrastructureError, match="too few records"):
         corrupt(str(wal), 0.0, False)
 
 

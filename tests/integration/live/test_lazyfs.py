@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.live.test_unsynced import write
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.disks import fuse, lazyfs
 from weaklink.harness.drivers.live.hosts.probe import LAZYFS
 
@@ -63,14 +63,16 @@ def test_lazyfs_that_does_not_answer_is_an_error(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lazyfs, "LIMIT", 0.1)
-    with pytest.raises(WorldError, match=r"did not say in 0\.1 s that it has done clear-cache"):
+    with pytest.raises(
+        InfrastructureError, match=r"did not say in 0\.1 s that it has done clear-cache"
+    ):
         lazyfs.lose(str(folder))
 
 
 @pytest.mark.needs("disks of databases")
 def test_what_is_not_installed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(LAZYFS, "/no/such/program")
-    with pytest.raises(WorldError, match="LazyFS is not installed: put its program"):
+    with pytest.raises(InfrastructureError, match="LazyFS is not installed: put its program"):
         lazyfs.prepare(str(tmp_path))
 
 

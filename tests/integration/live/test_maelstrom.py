@@ -17,7 +17,7 @@ import pytest
 from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Cut
 from weaklink.harness.drivers.live.stdio_cluster import IDLE, Parcel, Wires
 from weaklink.harness.plan.schema import Named, Plan, Require
@@ -224,10 +224,10 @@ def test_node_may_ask_a_service_before_it_answers_init(tmp_path: Path) -> None:
 def test_program_that_cannot_begin_is_named_with_its_words(
     text: str, said: str, tmp_path: Path
 ) -> None:
-    with pytest.raises(WorldError, match=said):
+    with pytest.raises(InfrastructureError, match=said):
         run(tmp_path, script(tmp_path, text), nodes=1)
 
 
 def test_missing_program_is_named(tmp_path: Path) -> None:
-    with pytest.raises(WorldError, match=r"No such file or directory: .*nowhere"):
+    with pytest.raises(InfrastructureError, match=r"No such file or directory: .*nowhere"):
         run(tmp_path, tmp_path / "nowhere", nodes=1)

@@ -18,7 +18,7 @@ from tests.support.live.leaked_processes import left_after
 from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Kill, Mend, Pause, Shape, Start
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -216,7 +216,7 @@ def test_without_nft_links_go_through_the_proxy_unless_the_plan_says_nft(
     hide("nft", tmp_path, monkeypatch)
     ending = tell(LiveDriver(), nothing, folder=tmp_path / "a", hosts="namespaces").ending
     assert ending.figures["fabric"] == "proxy"
-    with pytest.raises(WorldError) as error:
+    with pytest.raises(InfrastructureError) as error:
         told(nothing, tmp_path / "b")
     assert str(error.value) == (
         "hosts: namespaces: links cannot be disturbed here: namespace n1: there is no program "
@@ -243,7 +243,9 @@ def test_without_netem_delays_go_through_the_proxy_and_those_of_a_database_are_r
     assert came.figures["fabric"] == "proxy"
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples"))
     foreign = replace(plan, system=Named("tiny:Tiny"))
-    with pytest.raises(WorldError, match=r"knows no delay; namespace n1 has no netem \(.*tc: not"):
+    with pytest.raises(
+        InfrastructureError, match=r"knows no delay; namespace n1 has no netem \(.*tc: not"
+    ):
         run_plan(foreign, RunOptions(results=tmp_path / "b", retention=Retention.HISTORIES))
 
 
@@ -251,7 +253,7 @@ def test_without_ip_it_is_said_what_brings_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hide("ip", tmp_path, monkeypatch)
-    with pytest.raises(WorldError) as error:
+    with pytest.raises(InfrastructureError) as error:
         told(nothing, tmp_path / "run")
     assert str(error.value) == (
         "hosts: namespaces: there is no program 'ip': apt-get install iproute2"
@@ -259,7 +261,7 @@ def test_without_ip_it_is_said_what_brings_it(
 
 
 SCRIPT = """
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts import probe
 from weaklink.harness.drivers.live.hosts.probe import which
@@ -270,7 +272,7 @@ def nothing():
 
 try:
     print(tell(LiveDriver(), nothing, hosts="namespaces").ending.figures["hosts"])
-except WorldError as error:
+except InfrastructureError as error:
     print(error)
 """
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.clocks import set_clock
 from weaklink.harness.drivers.live.faketime import prepare, shows, unreachable
 from weaklink.harness.drivers.live.native_build import built
@@ -120,7 +120,7 @@ def test_programs_that_no_library_reaches_are_refused(tmp_path: Path) -> None:
     go.chmod(0o755)
     assert "Go" in unreachable(str(go))
     assert unreachable("no-such-program-here") == "there is no such program"
-    with pytest.raises(WorldError, match="cannot be moved: it is written in Go"):
+    with pytest.raises(InfrastructureError, match="cannot be moved: it is written in Go"):
         prepare(str(tmp_path / "n1"), str(go))
 
 
@@ -162,7 +162,9 @@ def test_library_is_loaded_from_no_place_where_others_can_put_one(
     monkeypatch.setenv("XDG_CACHE_HOME", "nowhere")  # where there is no home, it is "~"
     assert built("reuseport.c", shared=True) == second
     second.parent.parent.chmod(0o777)
-    with pytest.raises(WorldError, match=r"share\.c cannot be built: neither .* can write to"):
+    with pytest.raises(
+        InfrastructureError, match=r"share\.c cannot be built: neither .* can write to"
+    ):
         built("reuseport.c", shared=True)
 
 
@@ -171,5 +173,7 @@ def test_no_compiler_is_said_in_one_sentence(
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
-    with pytest.raises(WorldError, match=r"clock\.c needs a C compiler: apt-get install gcc"):
+    with pytest.raises(
+        InfrastructureError, match=r"clock\.c needs a C compiler: apt-get install gcc"
+    ):
         prepare(str(tmp_path / "n1"), sys.executable)

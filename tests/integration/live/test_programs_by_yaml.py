@@ -17,7 +17,7 @@ from msgspec.structs import replace
 import weaklink
 from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import Cut, Kill, Mend, Start
@@ -110,7 +110,9 @@ def test_a_log_that_does_not_say_that_the_node_serves_is_named(
     monkeypatch.chdir(ROOT)
     plan = load_plan(PLAN)
     never = {**plan.system.options, "ready": {"log": "elected"}, "wait": "1s"}
-    with pytest.raises(WorldError, match=r"not ready in 1 s \(its log does not say 'elected'\)"):
+    with pytest.raises(
+        InfrastructureError, match=r"not ready in 1 s \(its log does not say 'elected'\)"
+    ):
         observed(replace(plan, system=Named(plan.system.name, never)), tmp_path)
 
 
@@ -171,10 +173,14 @@ def test_a_program_that_listens_elsewhere_is_told_where(
     client = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}"}}}
     system = {"command": [sys.executable, "deaf.py", "{client}"], "client": client, "wait": "3s"}
     plan = {"system": system, "nodes": 1, "driver": "live", "workload": "register"}
-    with pytest.raises(WorldError, match=r"it listens at port \d+, and not at \d+, which it was"):
+    with pytest.raises(
+        InfrastructureError, match=r"it listens at port \d+, and not at \d+, which it was"
+    ):
         weaklink.run(plan)
     system["command"] = [sys.executable, "dead.py", "{client}"]
-    with pytest.raises(WorldError, match=r"there is no dead.py in .*, where weaklink runs"):
+    with pytest.raises(
+        InfrastructureError, match=r"there is no dead.py in .*, where weaklink runs"
+    ):
         weaklink.run(plan)
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from tests.support.live.leaked_processes import processes
 from tests.support.live.slow_machine import observed
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.store.run_result import RunResult
@@ -187,6 +187,8 @@ def test_log_of_a_node_that_cannot_start_is_quoted(
         return etcd.Launch(("etcd", "--no-such-flag"))
 
     monkeypatch.setattr(etcd.Etcd, "launch", launch)
-    with pytest.raises(WorldError, match=r"(?s)ended before it was ready; last lines of .*proxy"):
+    with pytest.raises(
+        InfrastructureError, match=r"(?s)ended before it was ready; last lines of .*proxy"
+    ):
         observed(plan("etcd", REGISTER), tmp_path)
     assert not processes(token)

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.live.ssh_servers import SFTP, Sshds, run, sshds
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli import main
 from weaklink.harness.drivers.live.hosts import upload
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
@@ -69,7 +69,7 @@ def visit(address: str, access: Access = Access()) -> str:  # noqa: B008 it is f
 
 def refusal(address: str, access: Access = Access()) -> str:  # noqa: B008 it is frozen
     """What is said where a host cannot be opened: one sentence that begins with its name."""
-    with pytest.raises(WorldError) as error:
+    with pytest.raises(InfrastructureError) as error:
         visit(address, access)
     assert str(error.value).startswith(f"{address}: ")
     assert "\n" not in str(error.value)

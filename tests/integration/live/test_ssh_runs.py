@@ -21,7 +21,7 @@ from tests.support.live.leaked_processes import left_after
 from tests.support.live.slow_machine import observed
 from tests.support.live.ssh_servers import Sshds, run, sshds
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Pause
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
@@ -139,7 +139,7 @@ def test_port_that_is_taken_on_a_host_is_named(
     with subprocess.Popen(command, stdin=subprocess.PIPE) as other:
         time.sleep(0.3)
         try:
-            with pytest.raises(WorldError) as error:
+            with pytest.raises(InfrastructureError) as error:
                 tell(Over(tuple(there.hosts), {"base_port": ports[0]}), nothing, folder=tmp_path)
         finally:
             other.kill()
@@ -204,7 +204,7 @@ def lost(there: Sshds, results: Path, strike: Callable[[], None]) -> tuple[str, 
             struck.append(time.monotonic())
             strike()
 
-    with pytest.raises(WorldError) as error:
+    with pytest.raises(InfrastructureError) as error:
         run_plan(over("demo-craq", there), RunOptions(results=results, on_status=look))
     assert struck
     return str(error.value), (results / "current").resolve()

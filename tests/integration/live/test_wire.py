@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 
 from tests.support.corrupt_input import mutated
 from tests.support.seeds import Seeds
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.network.connections import Codec, split, whole
 from weaklink.harness.testing.echo import Back, Number, Request, There
 
@@ -50,14 +50,14 @@ def test_whatever_comes_is_a_message_or_one_clear_error(seeds: Seeds) -> None:
     good = b"".join(codec.encode("n1", Request(i, "put", "abc")) for i in range(5))
     for seed in seeds(500):
         data = mutated(good, Random(seed))
-        with suppress(WorldError):
+        with suppress(InfrastructureError):
             codec.decode(data)
-        with suppress(WorldError):
+        with suppress(InfrastructureError):
             end, _ = whole(data)
             split(data[:end])
 
 
 @pytest.mark.parametrize("said", [b"GET / HTTP/1.1\r\n", b"\0\0\0\0", b"\0\0\0\3\2\xff\xff"])
 def test_what_is_no_frame_is_one_clear_error(said: bytes) -> None:
-    with pytest.raises(WorldError):
+    with pytest.raises(InfrastructureError):
         Codec(Number).decode(said)

@@ -15,7 +15,7 @@ import pytest
 
 import weaklink
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.drivers.process_sim.api import Scene
 
 
@@ -84,9 +84,9 @@ def test_host_that_comes_later_is_known_to_all() -> None:
 def test_who_waits_in_vain_is_told() -> None:
     with weaklink.world() as world:
         server = world.start(serve, 8000, host="a")
-        with pytest.raises(WorldError, match="serve has not ended within 600 s"):
+        with pytest.raises(InfrastructureError, match="serve has not ended within 600 s"):
             world.run(until=server)
-        with pytest.raises(WorldError, match=r"`until` has not come true within 3 s"):
+        with pytest.raises(InfrastructureError, match=r"`until` has not come true within 3 s"):
             world.run(3, until=lambda: False)
         with pytest.raises(UserError, match=r"say `for_` how long, or `until` what"):
             world.run()

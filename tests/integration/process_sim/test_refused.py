@@ -12,7 +12,7 @@ import pytest
 
 import weaklink
 from tests.support.simulated_program import alone
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 
 SOCKET = "exec 3<>/dev/tcp/127.0.0.1/9"  # bash opens one
 
@@ -30,14 +30,18 @@ def python(folder: Path, program: str) -> tuple[str, list[str]]:
 
 def test_a_library_with_sockets_in_c_ends_the_run_and_is_named(tmp_path: Path) -> None:
     program = "import ctypes\ndef of_a_library():\n    ctypes.CDLL(None).socket(2, 2, 0)\n"
-    with pytest.raises(WorldError, match=r"n1 used a socket in C code in of_a_library \(.*live"):
+    with pytest.raises(
+        InfrastructureError, match=r"n1 used a socket in C code in of_a_library \(.*live"
+    ):
         python(tmp_path, f"{program}of_a_library()")
 
 
 def test_a_child_that_is_not_python_may_run_but_has_no_network(tmp_path: Path) -> None:
     said, _ = python(tmp_path, "import subprocess; subprocess.run(['echo', 'hello'])")
     assert said == "hello\n"
-    with pytest.raises(WorldError, match="n1 has started bash, which opened a socket: only Python"):
+    with pytest.raises(
+        InfrastructureError, match="n1 has started bash, which opened a socket: only Python"
+    ):
         python(tmp_path, f"import subprocess; subprocess.run(['bash', '-c', '{SOCKET}'])")
 
 
@@ -53,7 +57,7 @@ def test_a_child_that_is_not_python_may_run_but_has_no_network(tmp_path: Path) -
 def test_a_node_that_is_not_python_has_to_run_live(
     command: list[str], what: str, tmp_path: Path
 ) -> None:
-    with pytest.raises(WorldError, match=f"n1 {what}.*--driver live"):
+    with pytest.raises(InfrastructureError, match=f"n1 {what}.*--driver live"):
         run(tmp_path, command)
 
 
@@ -136,5 +140,7 @@ def test_a_library_that_is_known_for_it_may_be_imported_and_is_named_once_it_is_
     (tmp_path / "grpc.py").write_text(f"import ctypes, os\nc = ctypes.CDLL(None)\ndef use(): {use}")
     imports = f"import sys; sys.path.append({str(tmp_path)!r}); import grpc"
     assert python(tmp_path, imports) == ("", [])
-    with pytest.raises(WorldError, match=r"n1 used a socket in C code of grpc .*Use grpclib, or"):
+    with pytest.raises(
+        InfrastructureError, match=r"n1 used a socket in C code of grpc .*Use grpclib, or"
+    ):
         python(tmp_path, f"{imports}; grpc.use()")

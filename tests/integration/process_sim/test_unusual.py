@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.simulated_program import alone
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 
 pytestmark = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
@@ -129,7 +129,7 @@ def test_it_is_so_in_each_python_that_can_be_simulated(version: str, tmp_path: P
     if python is None:
         pytest.skip(f"needs Python {version}: pyenv install {version}")
     if version == "3.8":
-        with pytest.raises(WorldError, match=r"Python 3\.8 is too old"):
+        with pytest.raises(InfrastructureError, match=r"Python 3\.8 is too old"):
             run(tmp_path, "", python)
         return
     for number, (name, program) in enumerate(PROGRAMS.items()):

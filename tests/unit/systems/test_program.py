@@ -18,7 +18,7 @@ import msgspec
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live.hosts.probe import modules
@@ -354,7 +354,7 @@ def test_a_client_is_open_once_its_program_reads(tmp_path: Path) -> None:
     [("import sys; sys.exit(3)", "ended with code 3"), ("print(1", "ended with code 1")],
 )
 def test_a_client_that_cannot_start_says_so(code: str, why: str) -> None:
-    with pytest.raises(WorldError, match=f"{why} before it read anything"):
+    with pytest.raises(InfrastructureError, match=f"{why} before it read anything"):
         asyncio.run(lines(code).open(AT))
 
 

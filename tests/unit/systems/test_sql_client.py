@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.clients.sql import DRIVERS, POSTGRES, BySql
@@ -114,7 +114,7 @@ def test_a_node_is_ready_once_a_login_works(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setitem(DRIVERS, "postgresql", (POSTGRES[0], connect))
     client = {"sql": {**URL, "read": "select 1"}}
     made = Program(2, command=["postgres", "{client}"], client=client)
-    with pytest.raises(WorldError, match="no login"):
+    with pytest.raises(InfrastructureError, match="no login"):
         asyncio.run(made.ready(AT))
     assert asyncio.run(made.ready(AT))
 

@@ -13,7 +13,7 @@ import asyncio
 import signal
 from collections.abc import Sequence
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Crash, FillDisk, Nemesis, SlowDisk
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster import Member
@@ -61,15 +61,15 @@ class ProgramDisks:
 
     async def mount(self, member: Member) -> Sequence[str]:
         """Before a node starts: see to it that its data is on such a disk, if any is to be. Returns
-        what its command is put behind. Raises WorldError that says what is missing."""
+        what its command is put behind. Raises InfrastructureError that says what is missing."""
         if not self.kind or member.name in self._served:
             return ()
         call, folder = member.host.call, member.folder
         module = MODULES[self.kind]
         try:
             command = await call(module.prepare, folder)
-        except WorldError as error:
-            raise WorldError(f"node {member.name}: {error}") from None
+        except InfrastructureError as error:
+            raise InfrastructureError(f"node {member.name}: {error}") from None
         log = f"{folder}/disk.log"
         name = f"{member.name}-disk"
         if member.name not in self._undone:  # who serves it may be killed while it mounts
@@ -91,7 +91,9 @@ class ProgramDisks:
                 break
             await asyncio.sleep(LOOK_EVERY)
         last_lines = await call(host_files.tail, log)
-        raise WorldError(f"node {member.name}: its file system cannot be mounted: {last_lines}")
+        raise InfrastructureError(
+            f"node {member.name}: its file system cannot be mounted: {last_lines}"
+        )
 
     async def lose(self, member: Member, *, torn: bool, share: float) -> dict[str, int]:
         """Take from a node that is down all that was not synced, or all but a part if `torn`;

@@ -14,7 +14,7 @@ import os
 import shutil
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.file_names import DATA, DISK_DIRECTORIES, SAFE, WORK
 from weaklink.harness.drivers.live.disks.power_loss import cut
 from weaklink.harness.drivers.live.disks.wal import FILE
@@ -30,14 +30,15 @@ def why_not() -> str:
     try:
         look_for_fuse()
         built(SOURCE, packages=PACKAGES)
-    except WorldError as error:
+    except InfrastructureError as error:
         return str(error)
     return ""
 
 
 def prepare(folder: str) -> list[str]:
     """Make the folders, build the file system where that was not done yet, and return the command
-    that serves it until it is ended by SIGTERM. Raises WorldError that says what is missing."""
+    that serves it until it is ended by SIGTERM. Raises InfrastructureError that says what is
+    missing."""
     look_for_fuse()
     program = built(SOURCE, packages=PACKAGES)
     for part in DISK_DIRECTORIES:
@@ -46,11 +47,13 @@ def prepare(folder: str) -> list[str]:
 
 
 def look_for_fuse() -> None:
-    """Raises WorldError where nobody can mount a file system of his own."""
+    """Raises InfrastructureError where nobody can mount a file system of his own."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
-        raise WorldError("disks cannot be broken here: /dev/fuse is not there, or not ours")
+        raise InfrastructureError(
+            "disks cannot be broken here: /dev/fuse is not there, or not ours"
+        )
     if which("fusermount3") is None:
-        raise WorldError("disks cannot be broken here: fusermount3: apt-get install fuse3")
+        raise InfrastructureError("disks cannot be broken here: fusermount3: apt-get install fuse3")
 
 
 def is_mounted(folder: str) -> bool:
@@ -63,9 +66,9 @@ def is_mounted(folder: str) -> bool:
 
 def lose(folder: str, torn: bool = False, share: float = 0.0) -> dict[str, int]:
     """Take away all that was not synced, or all but a part; what was lost (see `cut`). Raises
-    WorldError where the file system is mounted."""
+    InfrastructureError where the file system is mounted."""
     if is_mounted(folder):
-        raise WorldError(f"{folder}: data is still in use")
+        raise InfrastructureError(f"{folder}: data is still in use")
     work, safe = Path(folder) / WORK, Path(folder) / SAFE
     lost = cut(work, safe, torn, share)
     shutil.rmtree(work)

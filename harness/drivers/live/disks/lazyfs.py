@@ -12,7 +12,7 @@ import os
 import select
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.file_names import DATA, WORK
 from weaklink.harness.drivers.live.disks.fuse import look_for_fuse
 from weaklink.harness.drivers.live.disks.power_loss import cut
@@ -39,19 +39,21 @@ def why_not() -> str:
     """Why this machine cannot do it; "" where it can."""
     try:
         look_for_fuse()
-    except WorldError as error:
+    except InfrastructureError as error:
         return str(error)
     return "" if lazyfs() else "LazyFS is not installed"
 
 
 def prepare(folder: str) -> list[str]:
     """Make the folders and the configuration, and return the command that serves the file system
-    until it is killed. Raises WorldError that says what is missing."""
+    until it is killed. Raises InfrastructureError that says what is missing."""
     look_for_fuse()
     program = lazyfs()
     if program is None:
         what = f"put its program `lazyfs` on the path, or name it in {LAZYFS}"
-        raise WorldError(f"LazyFS is not installed: {what}: https://github.com/dsrhaslab/lazyfs")
+        raise InfrastructureError(
+            f"LazyFS is not installed: {what}: https://github.com/dsrhaslab/lazyfs"
+        )
     for part in (WORK, DATA):
         (Path(folder) / part).mkdir(parents=True, exist_ok=True)
     settings = Path(folder) / SETTINGS
@@ -65,7 +67,7 @@ def prepare(folder: str) -> list[str]:
 
 def lose(folder: str, torn: bool = False, share: float = 0.0) -> dict[str, int]:
     """Take from a node that is down all that was not synced, or all but a part; returns what was
-    lost (cut.cut). The file system stays mounted. Raises WorldError where LazyFS does not
+    lost (cut.cut). The file system stays mounted. Raises InfrastructureError where LazyFS does not
     answer."""
     lost = cut(Path(folder) / DATA, Path(folder) / WORK, torn, share)
     _command(folder, "clear-cache")
@@ -78,7 +80,7 @@ def _command(folder: str, what: str) -> None:
     try:
         os.write(pipes[0], f"lazyfs::{what}\n".encode())
         if not select.select([pipes[1]], [], [], LIMIT)[0]:
-            raise WorldError(f"LazyFS did not say in {LIMIT:g} s that it has done {what}")
+            raise InfrastructureError(f"LazyFS did not say in {LIMIT:g} s that it has done {what}")
         os.read(pipes[1], 100)
     finally:
         for pipe in pipes:

@@ -25,7 +25,7 @@ import sys
 from fcntl import ioctl
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.disks.power_loss import cut
 from weaklink.harness.drivers.live.hosts import libc
 
@@ -61,9 +61,10 @@ def why_not() -> str:
 
 
 def prepare(folder: str) -> list[str]:
-    """What a node's command is put behind. Raises WorldError that says why that cannot be."""
+    """What a node's command is put behind. Raises InfrastructureError that says why that cannot
+    be."""
     if why := why_not():
-        raise WorldError(f"syncs cannot be watched here: {why}")
+        raise InfrastructureError(f"syncs cannot be watched here: {why}")
     return [sys.executable, "-P", "-m", __name__, folder]
 
 

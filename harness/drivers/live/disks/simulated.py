@@ -17,8 +17,8 @@ def why_not() -> str:
 
 
 def prepare(folder: str) -> list[str]:
-    """Keep from now on what is synced below a node's data. Raises WorldError that says what is
-    missing."""
+    """Keep from now on what is synced below a node's data. Raises InfrastructureError that says
+    what is missing."""
     ask("keep", Path(folder).name, folder)
     return []
 

@@ -30,7 +30,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.state_machine import Record
 from weaklink.harness.drivers.live.control_file import mapped, set_words, words
 
@@ -283,7 +283,7 @@ def framed(body: bytes) -> bytes:
     return HEAD.pack(len(body), crc32(body)) + body
 
 
-class Damaged(WorldError):
+class Damaged(InfrastructureError):
     """A record that was durable cannot be read any more."""
 
 
@@ -408,13 +408,13 @@ def lose_unsynced(wal: str, torn: bool, share: float) -> dict[str, int]:
 
 def corrupt(wal: str, place: float, last: bool) -> dict[str, int]:
     """Change a byte in the middle of a record: of the one at this place among all but the last, or
-    of the last. Raises WorldError where there are too few."""
+    of the last. Raises InfrastructureError where there are too few."""
     path = Path(wal)
     data = path.read_bytes() if path.exists() else b""
     ends = _ends(data)
     count = len(ends) - (not last)
     if count < 1:
-        raise WorldError("it has too few records")
+        raise InfrastructureError("it has too few records")
     number = count - 1 if last else int(place * count)
     start = ends[number - 1] if number else 0
     at = (start + HEAD.size + ends[number]) // 2

@@ -25,7 +25,7 @@ from typing import Any
 import msgspec
 import uvloop
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts import agent_protocol
 from weaklink.harness.drivers.live.hosts.host import Pipe
@@ -103,7 +103,7 @@ class Agent:
             answer = agent_protocol.Answer(order.number, msgspec.Raw(msgspec.msgpack.encode(value)))
         except TimeoutError:
             answer = agent_protocol.Refused(order.number, "time is up", is_late=True)
-        except (WorldError, OSError) as error:
+        except (InfrastructureError, OSError) as error:
             answer = agent_protocol.Refused(order.number, str(error))
         except Exception as error:
             _log(traceback.format_exc())
@@ -131,7 +131,7 @@ class Agent:
 
     async def _begin(self, order: agent_protocol.Begin) -> int:
         if self._closed:
-            raise WorldError("the run is over")
+            raise InfrastructureError("the run is over")
         number = order.process
         pipe = Pipe(
             msgspec.Raw, lambda value: self.channel.send(agent_protocol.Feed(number, value))

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts.host import Task
 
@@ -170,10 +170,10 @@ class AgentClient:
         self.channel.send(order)
 
     async def ask(self, make: Callable[[int], Any]) -> Any:
-        """The answer to a request, which is made from its number. Raises WorldError where it is
-        refused or the agent is gone, TimeoutError where time was up there."""
+        """The answer to a request, which is made from its number. Raises InfrastructureError where
+        it is refused or the agent is gone, TimeoutError where time was up there."""
         if self.gone:
-            raise WorldError(self.gone)
+            raise InfrastructureError(self.gone)
         self._count += 1
         number = self._count
         answer = self._waiting[number] = self._loop.create_future()
@@ -185,7 +185,7 @@ class AgentClient:
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
         """The result of a function there, which the agent imports by its name. Raises
-        WorldError."""
+        InfrastructureError."""
         name = f"{function.__module__}:{function.__qualname__}"
         packed = tuple(msgspec.Raw(msgspec.msgpack.encode(arg)) for arg in args)
         result: T = await self.ask(lambda n: Call(n, name, packed))
@@ -199,7 +199,7 @@ class AgentClient:
         self.end()
         for waiting in [self.hello, *self._waiting.values()]:
             if not waiting.done():
-                waiting.set_exception(WorldError(why))
+                waiting.set_exception(InfrastructureError(why))
         self.hello.exception()  # perhaps nobody waits for it any more
         self._lost(why)
 
@@ -240,7 +240,7 @@ class AgentClient:
         if refused.is_bug:
             return RuntimeError(f"{self._name}: the agent broke: {refused.why}")
         why = refused.why
-        return WorldError(why if why.startswith(self._name) else f"{self._name}: {why}")
+        return InfrastructureError(why if why.startswith(self._name) else f"{self._name}: {why}")
 
 
 class Line:

@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
-from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.history.node_state import NodeId
 
@@ -115,7 +115,7 @@ class Here:
         try:
             return function(*args)
         except OSError as error:
-            raise WorldError(f"{self.name}: {error}") from None
+            raise InfrastructureError(f"{self.name}: {error}") from None
 
 
 class Host(Protocol):
@@ -140,19 +140,20 @@ class Host(Protocol):
 
     async def start(self, task: Task, pipe: Pipe | None = None) -> Running:
         """Start a process; with a pipe it is a controlled one, which ends when the pipe closes.
-        Raises WorldError."""
+        Raises InfrastructureError."""
         ...
 
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
     ) -> CommandResult:
-        """Run a short command to its end. Raises WorldError where there is no such program, or
-        it takes longer than `limit` seconds."""
+        """Run a short command to its end. Raises InfrastructureError where there is no such
+        program, or it takes longer than `limit` seconds."""
         ...
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
         """The result of a function of a module (files.tail) on that host. Arguments and result are
-        plain data; a path is a str. Raises WorldError where it raises OSError or WorldError."""
+        plain data; a path is a str. Raises InfrastructureError where it raises OSError or
+        InfrastructureError."""
         ...
 
     def undo(self, command: Sequence[str]) -> None:
@@ -177,7 +178,7 @@ class Hosts(Protocol):
     of: Mapping[NodeId, Host]
 
     async def open(self) -> None:
-        """Make all hosts ready. Raises WorldError."""
+        """Make all hosts ready. Raises InfrastructureError."""
         ...
 
     async def close(self) -> None:

@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.drivers.live.hosts import process_tree, unshare
 from weaklink.harness.drivers.live.hosts.host import (
@@ -66,9 +66,9 @@ class LocalHost(Here):
         return str(self._folder.absolute() / node)
 
     async def start(self, task: Task, pipe: Pipe | None = None) -> LocalRunning:
-        """Start a process. Raises WorldError."""
+        """Start a process. Raises InfrastructureError."""
         if self._closed:
-            raise WorldError(f"{self.name}: the run is over")
+            raise InfrastructureError(f"{self.name}: the run is over")
         mark = uuid.uuid4().hex
         our_end, their_end = socket.socketpair() if pipe is not None else (None, None)
         try:
@@ -77,7 +77,9 @@ class LocalHost(Here):
             if our_end is not None:
                 our_end.close()
             what = f"{task.name} cannot be started ({' '.join(task.argv[:2])} ...)"
-            raise WorldError(f"{self.name}: {what}: {error.strerror}: {error.filename}") from None
+            raise InfrastructureError(
+                f"{self.name}: {what}: {error.strerror}: {error.filename}"
+            ) from None
         finally:
             if their_end is not None:
                 their_end.close()
@@ -114,7 +116,7 @@ class LocalHost(Here):
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
     ) -> CommandResult:
-        """Run a short command to its end. Raises WorldError."""
+        """Run a short command to its end. Raises InfrastructureError."""
         work = asyncio.ensure_future(asyncio.to_thread(self._run, command, input, limit))
         self._commands.add(work)
         work.add_done_callback(self._commands.discard)
@@ -124,7 +126,7 @@ class LocalHost(Here):
         """Run a command, which ends with the controller."""
         environment = self._reaper.environment | for_command(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
-            raise WorldError(f"{self.name}: there is no program {command[0]!r} here")
+            raise InfrastructureError(f"{self.name}: there is no program {command[0]!r} here")
         with unshare.within(self.network), unshare.shared_rights():
             process = subprocess.Popen(
                 command,
@@ -141,7 +143,9 @@ class LocalHost(Here):
             except subprocess.TimeoutExpired:
                 os.killpg(process.pid, signal.SIGKILL)
                 text = " ".join(command)
-                raise WorldError(f"{self.name}: `{text}` was not done in {limit:.0f} s") from None
+                raise InfrastructureError(
+                    f"{self.name}: `{text}` was not done in {limit:.0f} s"
+                ) from None
             finally:
                 process.wait()
                 self._reaper.forget(process.pid)
@@ -163,7 +167,7 @@ class LocalHost(Here):
             running.bury()
         while self._to_undo:
             command = self._to_undo.pop()
-            with contextlib.suppress(WorldError):
+            with contextlib.suppress(InfrastructureError):
                 await self.run(command, limit=STOP_LIMIT)
             self._reaper.undone(command)
 

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.hosts.local import LocalHost, Reaper
@@ -82,11 +82,13 @@ class Namespaces:
         self.of: Mapping[NodeId, Host] = dict(self._nodes)
 
     async def open(self) -> None:
-        """Make the networks, the bridge and the cables. Raises WorldError."""
+        """Make the networks, the bridge and the cables. Raises InfrastructureError."""
         if why := why_not():
-            raise WorldError(f"hosts: namespaces: {why}")
+            raise InfrastructureError(f"hosts: namespaces: {why}")
         if len(self._nodes) >= OWN:
-            raise WorldError(f"hosts: namespaces: {len(self._nodes)} nodes are more than a /24 has")
+            raise InfrastructureError(
+                f"hosts: namespaces: {len(self._nodes)} nodes are more than a /24 has"
+            )
         self._here.address = self._here.controller = str(self._network[OWN])
         lines = ["link set lo up", "link add bridge type bridge", "link set bridge up"]
         lines += [
@@ -101,7 +103,9 @@ class Namespaces:
                 lines += [f"link add node{i} type veth peer name eth0 netns {there}"]
                 lines += [f"link set node{i} master bridge", f"link set node{i} up"]
         except OSError as error:
-            raise WorldError(f"hosts: namespaces: {error.filename}: {error.strerror}") from None
+            raise InfrastructureError(
+                f"hosts: namespaces: {error.filename}: {error.strerror}"
+            ) from None
         await self._ip(self._here, lines)
         nodes = zip(self._nodes.values(), self.aside.values(), strict=True)
         await asyncio.gather(*(self._plug_in(node, aside) for node, aside in nodes))
@@ -129,11 +133,11 @@ class Namespaces:
         await self._ip(node, lines)
 
     async def _ip(self, host: LocalHost, lines: Sequence[str]) -> None:
-        """Run these lines of `ip`. Raises WorldError at the first that fails."""
+        """Run these lines of `ip`. Raises InfrastructureError at the first that fails."""
         text = "".join(f"{line}\n" for line in lines)
         result = await host.run(["ip", "-batch", "-"], input=text.encode())
         if result.code:
-            raise WorldError(f"hosts: namespaces: {result.complaint}")
+            raise InfrastructureError(f"hosts: namespaces: {result.complaint}")
 
 
 if __name__ == "__main__":  # in a process that has one thread so far

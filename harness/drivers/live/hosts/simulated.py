@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
@@ -31,12 +31,12 @@ T = TypeVar("T")
 
 
 def ask(*question: Any) -> Any:
-    """The world's answer. Raises WorldError where it says why something cannot be done."""
+    """The world's answer. Raises InfrastructureError where it says why something cannot be done."""
     from weaklink_guest import channel as line  # type: ignore[import-not-found]
 
     answer = line.ask(*question)
     if isinstance(answer, tuple) and answer[:1] == ("wrong",):
-        raise WorldError(answer[1])
+        raise InfrastructureError(answer[1])
     return answer
 
 
@@ -54,7 +54,7 @@ class SimulatedHost(Here):
         return str(self._folder.absolute() / node)
 
     async def start(self, task: Task, pipe: Pipe | None = None) -> SimulatedRunning:
-        """Start a program. Raises WorldError."""
+        """Start a program. Raises InfrastructureError."""
         assert pipe is None and task.argv, "only programs of others are simulated so"
         await self.call(host_files.make, task.folder)
         return SimulatedRunning(self.name, ask("start", self.name, msgspec.structs.asdict(task)))
@@ -63,20 +63,20 @@ class SimulatedHost(Here):
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
     ) -> CommandResult:
         """Run a command as a child of the controller: Python takes part in the world, anything
-        else has no network. Raises WorldError."""
+        else has no network. Raises InfrastructureError."""
         try:
             child = await asyncio.create_subprocess_exec(
                 *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=for_command(command)
             )
         except OSError as error:
-            raise WorldError(f"{self.name}: {command[0]}: {error.strerror}") from None
+            raise InfrastructureError(f"{self.name}: {command[0]}: {error.strerror}") from None
         try:
             async with asyncio.timeout(limit):
                 said = await child.communicate(input)
         except TimeoutError:
             child.kill()
             what = f"`{' '.join(command)}` was not done in {limit:.0f} s"
-            raise WorldError(f"{self.name}: {what}") from None
+            raise InfrastructureError(f"{self.name}: {what}") from None
         return CommandResult(await child.wait(), *said)
 
     def undo(self, command: Sequence[str]) -> None:

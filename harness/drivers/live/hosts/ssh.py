@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 import paramiko
 
-from weaklink.harness.base.errors import WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts import agent_protocol, upload
@@ -69,7 +69,7 @@ class RemoteRunning:
         """Kill all that is still there, wait for its end, and return how it ended (-9: SIGKILL)."""
         try:
             code: int = await self._agent.ask(lambda n: agent_protocol.Reap(n, self._number))
-        except WorldError:
+        except InfrastructureError:
             if not self._agent.gone:
                 raise
             code = KILLED
@@ -134,7 +134,7 @@ class SshHost:
         self._closing = False
 
     async def prepare(self, archives: Sequence[upload.Archive]) -> None:
-        """Log in, send what is missing, start the agent. Raises WorldError."""
+        """Log in, send what is missing, start the agent. Raises InfrastructureError."""
         channel = await asyncio.to_thread(self._open_channel, archives)
         agent = self._agent
         self._line = Line(channel, agent_protocol.MAGIC, agent.channel.data_received, self._hung_up)
@@ -143,7 +143,7 @@ class SshHost:
             hello = await asyncio.wait_for(asyncio.shield(agent.hello), START_LIMIT)
         except TimeoutError:
             why = f"the agent there did not start in {START_LIMIT:.0f} s"
-            raise WorldError(f"{self.name}: {why}") from None
+            raise InfrastructureError(f"{self.name}: {why}") from None
         agent.begin()
         self.controller = hello.controller or self.controller
         self.spared = hello.port or self.spared
@@ -155,7 +155,7 @@ class SshHost:
         return f"{self._there}/{node}"
 
     async def start(self, task: Task, pipe: Pipe | None = None) -> RemoteRunning:
-        """Start a process. Raises WorldError."""
+        """Start a process. Raises InfrastructureError."""
         self._count += 1
         number = self._count
         running = self._running[number] = RemoteRunning(number, self._agent, pipe)
@@ -173,14 +173,14 @@ class SshHost:
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
     ) -> CommandResult:
-        """Run a short command to its end. Raises WorldError."""
+        """Run a short command to its end. Raises InfrastructureError."""
         words = tuple(command)
         return CommandResult(
             *await self._agent.ask(lambda n: agent_protocol.Run(n, words, input, limit))
         )
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
-        """Call a function on this host. Raises WorldError."""
+        """Call a function on this host. Raises InfrastructureError."""
         return await self._agent.call(function, *args)
 
     def undo(self, command: Sequence[str]) -> None:
@@ -189,7 +189,7 @@ class SshHost:
 
     async def fetch(self, *, only_news: bool = False) -> None:
         """Bring all logs there into the run's folder; with `only_news`, what nodes have added to
-        their own since the last time. Raises WorldError."""
+        their own since the last time. Raises InfrastructureError."""
         if not self._opened or self._agent.gone:
             return
         for path, size in await self.call(
@@ -207,7 +207,7 @@ class SshHost:
         """End all processes on this host."""
         self._closing = True
         if self._line is not None and not self._agent.gone:
-            with suppress(WorldError, TimeoutError):
+            with suppress(InfrastructureError, TimeoutError):
                 await asyncio.wait_for(self._agent.ask(agent_protocol.Close), LIMIT)
         self._agent.end()
         if self._line is not None:
@@ -239,7 +239,9 @@ class SshHost:
             channel.exec_command(shlex.join(words))
         except (paramiko.SSHException, OSError, EOFError) as error:
             why = error or "it hung up"
-            raise WorldError(f"{self.name}: the agent there could not be started ({why})") from None
+            raise InfrastructureError(
+                f"{self.name}: the agent there could not be started ({why})"
+            ) from None
         finally:
             if self._closing:  # meanwhile nobody wants it any more
                 transport.close()
@@ -338,8 +340,8 @@ class SshHosts:
         self._following: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Log in on all hosts and start their agents. Raises WorldError for the first that cannot
-        be used."""
+        """Log in on all hosts and start their agents. Raises InfrastructureError for the first that
+        cannot be used."""
         archives = await asyncio.to_thread(upload.archives, self._system)
         ends = await asyncio.gather(
             *(host.prepare(archives) for host in self._all), return_exceptions=True
@@ -370,11 +372,11 @@ class SshHosts:
 
     def _lost(self, why: str) -> None:
         if not self._failed.done():
-            self._failed.set_exception(WorldError(why))
+            self._failed.set_exception(InfrastructureError(why))
             self._failed.exception()  # perhaps nobody waits for it
 
 
 async def _let_go(host: SshHost) -> None:
-    with suppress(WorldError):  # it was lost in the middle of it, and is told as that
+    with suppress(InfrastructureError):  # it was lost in the middle of it, and is told as that
         await host.fetch()
     await host.close()

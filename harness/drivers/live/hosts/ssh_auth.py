@@ -17,7 +17,7 @@ from typing import Any
 import paramiko
 from msgspec import Struct
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.plan.ssh_target import Access, Remote
 
 LIMIT = 10.0  # seconds for each of: to connect, to shake hands, to be let in
@@ -43,12 +43,14 @@ class Place(Struct, frozen=True):
 
 
 def place(remote: Remote, access: Access) -> Place:
-    """Where to log in. Raises WorldError for a configuration that we cannot follow."""
+    """Where to log in. Raises InfrastructureError for a configuration that we cannot follow."""
     config = _configured(remote)
     for word in ("proxyjump", "proxycommand"):
         if config.get(word, "none").lower() != "none":
             what = f"~/.ssh/config reaches it by {word}, which is not supported"
-            raise WorldError(f"{remote}: {what}: name an address that can be reached directly")
+            raise InfrastructureError(
+                f"{remote}: {what}: name an address that can be reached directly"
+            )
     identities = [access.identity] if access.identity else config.get("identityfile", [])
     known = [access.known_hosts] if access.known_hosts else _known_files(config)
     return Place(
@@ -62,7 +64,8 @@ def place(remote: Remote, access: Access) -> Place:
 
 
 def log_in(there: Place, access: Access) -> paramiko.Transport:
-    """A connection on which commands can be run. Raises WorldError: one sentence with the cure."""
+    """A connection on which commands can be run. Raises InfrastructureError: one sentence with the
+    cure."""
     transport = paramiko.Transport(_connect(there))
     try:
         transport.set_log_channel(_LOG)
@@ -73,7 +76,7 @@ def log_in(there: Place, access: Access) -> paramiko.Transport:
             transport.start_client(timeout=LIMIT)
         except (paramiko.SSHException, EOFError, OSError) as error:
             what = f"{there.host}:{there.port} does not answer as an SSH server does"
-            raise WorldError(f"{there.name}: {what} ({error or 'it hung up'})") from None
+            raise InfrastructureError(f"{there.name}: {what} ({error or 'it hung up'})") from None
         _check(there, keys, transport.get_remote_server_key(), access.accept_unknown_hosts)
         _authenticate(there, transport)
         transport.set_keepalive(5)
@@ -91,7 +94,7 @@ def _configured(remote: Remote) -> dict[str, Any]:
     try:
         return dict(paramiko.SSHConfig.from_path(str(path)).lookup(remote.host))
     except Exception as error:  # it has kinds of its own, and raises what its helpers do
-        raise WorldError(f"{remote}: {path} cannot be followed: {error}") from None
+        raise InfrastructureError(f"{remote}: {path} cannot be followed: {error}") from None
 
 
 def _known_files(config: dict[str, Any]) -> Sequence[str]:
@@ -105,16 +108,16 @@ def _connect(there: Place) -> socket.socket:
         addresses = socket.getaddrinfo(there.host, there.port, socket.AF_INET, socket.SOCK_STREAM)
     except (socket.gaierror, UnicodeError):
         what = f"no IPv4 address of {there.host!r} is known: check the name"
-        raise WorldError(f"{there.name}: {what}") from None
+        raise InfrastructureError(f"{there.name}: {what}") from None
     try:
         connection = socket.create_connection((str(addresses[0][4][0]), there.port), LIMIT)
     except ConnectionRefusedError:
         what = f"nobody listens at {where}: check the port, and that sshd runs there"
-        raise WorldError(f"{there.name}: {what}") from None
+        raise InfrastructureError(f"{there.name}: {what}") from None
     except OSError as error:
         why = f"no answer in {LIMIT:.0f} s" if isinstance(error, TimeoutError) else error.strerror
         what = f"{where} cannot be reached ({why}): check the address and the network"
-        raise WorldError(f"{there.name}: {what}") from None
+        raise InfrastructureError(f"{there.name}: {what}") from None
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
 
@@ -129,7 +132,7 @@ def _known_keys(there: Place) -> dict[str, paramiko.PKey]:
             except FileNotFoundError:
                 raise
             except (OSError, ValueError) as error:
-                raise WorldError(f"{there.name}: {path} cannot be read: {error}") from None
+                raise InfrastructureError(f"{there.name}: {path} cannot be read: {error}") from None
     keys = known.lookup(there.label) or {}
     return {kind: keys[kind] for kind in keys}
 
@@ -148,7 +151,7 @@ _RSA = ("rsa-sha2-512", "rsa-sha2-256", "ssh-rsa")
 def _check(
     there: Place, known: dict[str, paramiko.PKey], shown: paramiko.PKey, accept_unknown: bool
 ) -> None:
-    """Raise WorldError unless the host has shown the key that it is known by."""
+    """Raise InfrastructureError unless the host has shown the key that it is known by."""
     if known.get(shown.get_name()) == shown:
         return
     now = f"{shown.get_name()} {shown.fingerprint}"
@@ -157,14 +160,14 @@ def _check(
         before = ", ".join(f"{kind} {key.fingerprint}" for kind, key in known.items())
         cure = f"if that is right, forget the old one: ssh-keygen -R '{there.label}' -f {file}"
         what = f"its host key has changed: it was {before}, and is {now}"
-        raise WorldError(f"{there.name}: {what}; {cure}")
+        raise InfrastructureError(f"{there.name}: {what}; {cure}")
     if not accept_unknown:
         port = "" if there.port == 22 else f"-p {there.port} "
         cure = (
             f"compare it with the host's own, then ssh-keyscan {port}{there.host} >> {file}"
             " (or say accept_unknown_hosts: true in the plan's options)"
         )
-        raise WorldError(f"{there.name}: its host key {now} is not known: {cure}")
+        raise InfrastructureError(f"{there.name}: its host key {now} is not known: {cure}")
 
 
 def _authenticate(there: Place, transport: paramiko.Transport) -> None:
@@ -176,11 +179,13 @@ def _authenticate(there: Place, transport: paramiko.Transport) -> None:
             if not transport.auth_publickey(there.user, key):
                 return
             why = "it asks for more than a key: only keys are supported"
-            raise WorldError(f"{there.name}: {why}")
+            raise InfrastructureError(f"{there.name}: {why}")
         except paramiko.BadAuthenticationType as error:
             ways = ", ".join(error.allowed_types)
             cure = "set PubkeyAuthentication yes in its sshd_config"
-            raise WorldError(f"{there.name}: it takes no keys, only {ways}: {cure}") from None
+            raise InfrastructureError(
+                f"{there.name}: it takes no keys, only {ways}: {cure}"
+            ) from None
         except paramiko.AuthenticationException:
             offered.append(f"{what} {key.fingerprint}")
         except (paramiko.SSHException, EOFError, OSError):
@@ -190,10 +195,12 @@ def _authenticate(there: Place, transport: paramiko.Transport) -> None:
     also = f" ({'; '.join(trouble)})" if trouble else ""
     if not offered:
         cure = "make one with ssh-keygen, or name one by `identity` in the plan's options"
-        raise WorldError(f"{there.name}: there is no key to log in with{also}: {cure}")
+        raise InfrastructureError(f"{there.name}: there is no key to log in with{also}: {cure}")
     tried = ", ".join(offered)
     cure = "put the public half of one into ~/.ssh/authorized_keys there"
-    raise WorldError(f"{there.name}: {there.user} was not let in with {tried}{also}: {cure}")
+    raise InfrastructureError(
+        f"{there.name}: {there.user} was not let in with {tried}{also}: {cure}"
+    )
 
 
 def _keys(there: Place, trouble: list[str]) -> Iterator[tuple[str, paramiko.PKey]]:

@@ -27,7 +27,7 @@ from typing import Any
 import paramiko
 from msgspec import Struct
 
-from weaklink.harness.base.errors import UserError, WorldError, shortened
+from weaklink.harness.base.errors import InfrastructureError, UserError, shortened
 from weaklink.harness.drivers.live.hosts import bootstrap
 from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT
 
@@ -162,7 +162,7 @@ class Uploaded(Struct, frozen=True):
 def upload(
     name: str, transport: paramiko.Transport, archives: Sequence[Archive], python: str
 ) -> Uploaded:
-    """Make the host ready to run our modules. Raises WorldError."""
+    """Make the host ready to run our modules. Raises InfrastructureError."""
     command, report = _find(name, transport, archives, python)
     if report["suffix"] != built_for():  # then what is there by itself must do
         archives = [archive for archive in archives if not archive.name.startswith("packages")]
@@ -174,7 +174,9 @@ def upload(
     lacks = [archive.name for archive in archives if archive.name not in report["there"]]
     if lacks:
         where = report["cache"]
-        raise WorldError(f"{name}: {where} could not be filled ({report['why']}): make room there")
+        raise InfrastructureError(
+            f"{name}: {where} could not be filled ({report['why']}): make room there"
+        )
     return Uploaded(command, tuple(f"{report['cache']}/{archive.name}" for archive in archives))
 
 
@@ -195,7 +197,7 @@ def run(
         channel.close()
     except (paramiko.SSHException, OSError, EOFError) as error:
         what = f"`{command.split()[0]}` could not be run ({error or 'no answer'})"
-        raise WorldError(f"{name}: {what}: check that commands may be run there") from None
+        raise InfrastructureError(f"{name}: {what}: check that commands may be run there") from None
     return code, out.decode(errors="replace"), err.decode(errors="replace")
 
 
@@ -215,9 +217,11 @@ def _find(
         unfit.append(f"{command} is {'.'.join(map(str, report['version']))} ({report['suffix']})")
     cure = f"install {here} there, or name another by `python` in the plan's options"
     if not unfit:
-        raise WorldError(f"{name}: there is no {python or 'python3'}: {cure}")
+        raise InfrastructureError(f"{name}: there is no {python or 'python3'}: {cure}")
     need = f"{built_for()} is needed, or 3.11 and newer with msgspec and uvloop installed"
-    raise WorldError(f"{name}: its Python does not fit: {', '.join(unfit)}, but {need}: {cure}")
+    raise InfrastructureError(
+        f"{name}: its Python does not fit: {', '.join(unfit)}, but {need}: {cure}"
+    )
 
 
 def _ask(
@@ -239,7 +243,7 @@ def _ask(
         return report
     if code == 0 or (code not in (126, 127) and err.strip()):
         last = (err.strip() or out.strip() or "it said nothing").splitlines()[-1]
-        raise WorldError(f"{name}: {command} did not do what it should: {shortened(last)}")
+        raise InfrastructureError(f"{name}: {command} did not do what it should: {shortened(last)}")
     return None
 
 
@@ -257,7 +261,7 @@ def _send(
         client.get_channel().settimeout(SEND_LIMIT)
     except (paramiko.SSHException, EOFError, OSError):
         cure = "add `Subsystem sftp internal-sftp` to its sshd_config"
-        raise WorldError(
+        raise InfrastructureError(
             f"{name}: its SSH server has no sftp, which files are sent by: {cure}"
         ) from None
     with client:
@@ -270,4 +274,4 @@ def _send(
             except (paramiko.SSHException, EOFError, OSError) as error:
                 with suppress(OSError, EOFError, paramiko.SSHException):
                     client.remove(path)
-                raise WorldError(f"{name}: {path} could not be sent: {error}") from None
+                raise InfrastructureError(f"{name}: {path} could not be sent: {error}") from None

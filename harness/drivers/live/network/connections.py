@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
 
@@ -88,7 +88,7 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             messages, self._rest = self._codec.decode(self._rest + data if self._rest else data)
-        except WorldError as error:
+        except InfrastructureError as error:
             sys.stderr.write(f"a connection is closed: {error}\n")
             self._transport.abort()
             return
@@ -111,7 +111,7 @@ class Connection(asyncio.Protocol):
 
 def whole(data: bytes) -> tuple[int, int]:
     """Where the last whole frame in `data` ends, and how many whole frames there are. Raises
-    WorldError where it cannot be frames."""
+    InfrastructureError where it cannot be frames."""
     end = count = 0
     size = len(data)
     while end + 4 <= size:
@@ -125,8 +125,8 @@ def whole(data: bytes) -> tuple[int, int]:
     return end, count
 
 
-def _lost(length: int) -> WorldError:
-    return WorldError(f"a frame of {length} bytes: the stream has lost its place")
+def _lost(length: int) -> InfrastructureError:
+    return InfrastructureError(f"a frame of {length} bytes: the stream has lost its place")
 
 
 def split(data: bytes) -> list[bytes]:
@@ -163,8 +163,8 @@ class Codec:
         return b"".join(((len(head) + len(body)).to_bytes(4, "big"), head, body))
 
     def decode(self, data: bytes) -> tuple[list[tuple[NodeId, Message]], bytes]:
-        """The (name, message) of every whole frame in `data`, and the rest. Raises WorldError where
-        it cannot be frames of such messages."""
+        """The (name, message) of every whole frame in `data`, and the rest. Raises
+        InfrastructureError where it cannot be frames of such messages."""
         messages, start, size = [], 0, len(data)
         try:
             while start + 4 <= size:
@@ -178,7 +178,7 @@ class Codec:
                 messages.append((name, self._decode(data[body:end])))
                 start = end
         except (msgspec.MsgspecError, ValueError, IndexError, RecursionError) as error:
-            raise WorldError(f"a frame that is no message: {error}") from None
+            raise InfrastructureError(f"a frame that is no message: {error}") from None
         return messages, data[start:] if start else data
 
     def _name(self, raw: bytes) -> str:
@@ -282,7 +282,8 @@ class Door:
 
     async def listen(self, make: Callable[[], asyncio.Protocol], place: Place, who: str) -> int:
         """Take connections at this address and port (0: any), with a protocol for each that is of
-        this run; the port. Raises WorldError that says `who`; PortTaken where another has it."""
+        this run; the port. Raises InfrastructureError that says `who`; PortTaken where another has
+        it."""
         loop = asyncio.get_running_loop()
         address, port = place
         where = "" if address == LOOPBACK else f" of {address}"
@@ -291,7 +292,9 @@ class Door:
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 raise PortTaken(f"port {port}{where} is in use: {who}") from None
-            raise WorldError(f"port {port}{where} is not to be had ({error}): {who}") from None
+            raise InfrastructureError(
+                f"port {port}{where} is not to be had ({error}): {who}"
+            ) from None
         bound: int = server.sockets[0].getsockname()[1]
         return bound
 

@@ -22,7 +22,7 @@ class Fabric:
     kind: str
 
     async def open(self) -> None:
-        """Lay the links between all nodes. Raises WorldError."""
+        """Lay the links between all nodes. Raises InfrastructureError."""
 
     def ports(self, node: NodeId) -> tuple[int, int]:
         """The ports on which a node is to listen, for nodes and for clients; 0 for any."""
@@ -47,11 +47,11 @@ class Fabric:
         return ""
 
     async def disturb(self, action: Cut | Shape) -> None:
-        """Put it in force, on all its links. Raises WorldError."""
+        """Put it in force, on all its links. Raises InfrastructureError."""
         raise NotImplementedError
 
     async def mend(self, tag: str) -> dict[str, int]:
-        """End what is in force under this tag; its counts. Raises WorldError."""
+        """End what is in force under this tag; its counts. Raises InfrastructureError."""
         raise NotImplementedError
 
     async def close(self) -> None:

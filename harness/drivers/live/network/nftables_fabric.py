@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NETEM_CURE
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
 from weaklink.harness.drivers.live.hosts.host import Host, Hosts, distinct
@@ -39,7 +39,7 @@ async def why_not(hosts: Hosts) -> str:
     for host in distinct(hosts):
         try:
             result = await host.run(["nft", "list", "tables"])
-        except WorldError as error:
+        except InfrastructureError as error:
             return f"{error}: apt-get install nftables"
         if result.code:
             return f"{host.name}: nft cannot be used: {result.complaint}; it takes root"
@@ -59,7 +59,7 @@ async def why_no_netem(hosts: Hosts) -> str:
                 if result.code
                 else tc_nft_commands.strangers(await _do("tc", host, tc_nft_commands.LOOK))
             )
-        except WorldError as error:
+        except InfrastructureError as error:
             return f"{error}: netem takes {NETEM_CURE}"
         if result.code:
             return f"{host.name} has no netem ({result.complaint}): it takes {NETEM_CURE}"
@@ -195,7 +195,7 @@ class Filtered(Fabric):
     async def _end(self, host: Host, number: int) -> int:
         result = await host.run(tc_nft_commands.listing(self._table))
         if result.code:
-            raise WorldError(f"{host.name}: nft: {result.complaint}")
+            raise InfrastructureError(f"{host.name}: nft: {result.complaint}")
         rules = tc_nft_commands.in_force(result.out, number)
         await self._nft(host, tc_nft_commands.end(self._table, rules))
         return sum(rule.packets for rule in rules)
@@ -203,7 +203,7 @@ class Filtered(Fabric):
     async def _nft(self, host: Host, script: str) -> None:
         result = await host.run(["nft", "--file", "-"], input=script.encode())
         if result.code:
-            raise WorldError(f"{host.name}: nft: {result.complaint}")
+            raise InfrastructureError(f"{host.name}: nft: {result.complaint}")
 
 
 class Detour(Struct):
@@ -235,7 +235,7 @@ class Detours:
         return tag in self._in_force
 
     async def begin(self, action: Shape) -> None:
-        """Put a Shape in force, beside others on the same links. Raises WorldError."""
+        """Put a Shape in force, beside others on the same links. Raises InfrastructureError."""
         async with self._turn:
             begun = [self._begin(host, links, action) for host, links in self._at(action)]
             ends = await asyncio.gather(*begun, return_exceptions=True)
@@ -247,7 +247,7 @@ class Detours:
             self._in_force[action.tag] = action
 
     async def end(self, tag: str) -> dict[str, int]:
-        """End it; how many packets it has hit, and how. Raises WorldError."""
+        """End it; how many packets it has hit, and how. Raises InfrastructureError."""
         async with self._turn:
             action = self._in_force.pop(tag)
             ended = [self._end(host, links, action) for host, links in self._at(action)]
@@ -308,7 +308,7 @@ async def _change(
     host: Host, detours: Sequence[Detour], words: str = ""
 ) -> dict[str, tc_nft_commands.Counts]:
     """Put in force the shapes that these detours have now, after `words`; returns what the host's
-    devices had counted until then. Raises WorldError."""
+    devices had counted until then. Raises InfrastructureError."""
     changes = [
         tc_nft_commands.change(detour.device, list(detour.shapes.values())) for detour in detours
     ]
@@ -319,8 +319,8 @@ async def _change(
 
 async def _do(program: str, host: Host, words: str) -> bytes:
     """Run `ip` or `tc` with these words; returns its output, a line of JSON for each question.
-    Raises WorldError."""
+    Raises InfrastructureError."""
     result = await host.run([program, "-s", "-json", "-batch", "-"], input=words.encode())
     if result.code:
-        raise WorldError(f"{host.name}: {program}: {result.complaint}")
+        raise InfrastructureError(f"{host.name}: {program}: {result.complaint}")
     return result.out

@@ -9,7 +9,7 @@ import socket
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.network.connections import Place as Address
 
@@ -19,7 +19,7 @@ ANY = 15  # IP_FREEBIND: an address that no device has
 
 class Reach:
     """Made while its thread is still in the machine's network. `services` are "host:port"; raises
-    WorldError for one whose host nobody knows."""
+    InfrastructureError for one whose host nobody knows."""
 
     def __init__(self, services: Sequence[str]) -> None:
         self._services = [_address(service) for service in services]
@@ -89,6 +89,6 @@ def _address(service: str) -> Address:
     try:
         found = socket.getaddrinfo(host, int(port), socket.AF_INET, socket.SOCK_STREAM)
     except OSError as error:
-        raise WorldError(f"reach: {service}: {error.strerror}") from None
+        raise InfrastructureError(f"reach: {service}: {error.strerror}") from None
     address: Address = found[0][4]  # type: ignore[assignment]
     return address

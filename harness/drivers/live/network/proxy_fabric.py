@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Mend, Shape
 from weaklink.harness.drivers.live import control_channel, host_files
 from weaklink.harness.drivers.live.hosts.host import Host, Hosts, Pipe, Running, Task
@@ -72,19 +72,19 @@ class Proxy:
                 pending: list[asyncio.Future[Any]] = [getter, self._failed]
                 await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                 if not getter.done():
-                    raise self._failed.exception() or WorldError("the proxy is gone")
+                    raise self._failed.exception() or InfrastructureError("the proxy is gone")
                 answer = getter.result()
             finally:
                 getter.cancel()
         if isinstance(answer, control_channel.Failed):
-            raise WorldError(answer.why)
+            raise InfrastructureError(answer.why)
         return answer
 
     async def close(self) -> None:
         """Its end is no news any more."""
         if self._process is not None:
             self._watching.cancel()
-            with contextlib.suppress(WorldError):
+            with contextlib.suppress(InfrastructureError):
                 await self.host.call(host_files.drop_empty, self._log)
 
     async def _watch(self, process: Running) -> None:
@@ -92,11 +92,11 @@ class Proxy:
         where = "" if self.host.name == "local" else f" on {self.host.name}"
         try:
             text = await self.host.call(host_files.tail, self._log)
-        except WorldError as error:
+        except InfrastructureError as error:
             text = str(error)
         if not self._failed.done():
             what = f"the proxy{where} ended by itself; last lines of its log: {text}"
-            self._failed.set_exception(WorldError(what))
+            self._failed.set_exception(InfrastructureError(what))
 
 
 class Proxied(Fabric):

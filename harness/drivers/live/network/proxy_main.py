@@ -17,7 +17,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.nemesis import CLIENTS, Mend
 from weaklink.harness.drivers.live import child_runtime, control_channel
@@ -59,7 +59,7 @@ class Hose(asyncio.Protocol):
             data = self._rest + data
         try:
             end, count = whole(data)
-        except WorldError as error:
+        except InfrastructureError as error:
             sys.stderr.write(f"a connection is closed: {error}\n")
             self.transport.abort()
             return
@@ -160,7 +160,7 @@ class Proxy:
         self._door = Door(lay.secret, self._refuse)
         try:
             child_runtime.allow_files(len(lay.links) * FILES_OF_A_LINK + FILES)
-        except WorldError as error:
+        except InfrastructureError as error:
             return control_channel.Failed(str(error))
         for source, target, _ in lay.links:
             ways = [(source, target), *([(target, source)] if source == CLIENTS else [])]
@@ -170,7 +170,7 @@ class Proxy:
         for source, target, port in lay.links:
             try:
                 ports.append(await self._listen(source, target, (lay.address, port)))
-            except WorldError as error:
+            except InfrastructureError as error:
                 return control_channel.Failed(str(error))
         return control_channel.Laid(ports)
 

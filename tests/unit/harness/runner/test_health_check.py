@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.history.op import NEMESIS, Op, fail, info, invoke, ok
 from weaklink.harness.runner.health_check import DeadEnd
 
@@ -34,7 +34,7 @@ def look(ops: list[Op], seconds: int) -> None:
 def test_answers_that_nobody_can_read_end_a_run_soon_and_one_of_them_is_shown() -> None:
     ops = [worked(None), *failed(30, ODD), *failed(2, "timeout")]
     look(ops, 4)
-    with pytest.raises(WorldError) as ended:
+    with pytest.raises(InfrastructureError) as ended:
         look(ops, 6)
     assert str(ended.value) == f"no 'read' has ever worked; 30 of 32 failed like this: {ODD[1]}"
 
@@ -42,7 +42,9 @@ def test_answers_that_nobody_can_read_end_a_run_soon_and_one_of_them_is_shown() 
 def test_a_system_without_a_leader_is_given_time() -> None:
     ops = failed(300, ["status-503", "no leader"])
     look(ops, 9)
-    with pytest.raises(WorldError, match="all 300 failed like this: status-503: no leader"):
+    with pytest.raises(
+        InfrastructureError, match="all 300 failed like this: status-503: no leader"
+    ):
         look(ops, 11)
 
 
@@ -69,5 +71,5 @@ def test_after_a_fault_clients_are_given_as_long_again() -> None:
     watcher.look(ops, 20 * SECOND)
     ops += failed(100, "timeout")
     watcher.look(ops, 29 * SECOND)
-    with pytest.raises(WorldError, match="all 100 failed like this: no answer in time"):
+    with pytest.raises(InfrastructureError, match="all 100 failed like this: no answer in time"):
         watcher.look(ops, 31 * SECOND)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.errors import PlanError, UserError, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PlanError, UserError
 from weaklink.harness.cli.execution import Hands
 from weaklink.harness.runner.process_pool import carry_out
 
@@ -41,7 +41,7 @@ def test_each_piece_comes_back_with_what_came_of_it() -> None:
     came = {word: answer for _, word, answer in done}
     lost = {word: came.pop(word) for word in ("dies", "hangs")}
     assert came == {word: word.upper() for word in "abcd"}
-    assert all(isinstance(error, WorldError) for error in lost.values())
+    assert all(isinstance(error, InfrastructureError) for error in lost.values())
     assert str(lost["dies"]) == "its process ended (-9)"
     assert str(lost["hangs"]) == "its process gave no sign of life"
 

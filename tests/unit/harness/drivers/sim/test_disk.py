@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from hypothesis import given, strategies as st
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.state_machine import Compact, Persist, Snapshot
 from weaklink.harness.drivers.sim.cluster import Disk, Written
@@ -71,7 +71,7 @@ def test_damaged_record_is_refused_unless_it_is_the_last(
     disk = disk_with(*records)
     disk.damaged = data.draw(st.integers(0, len(records) - 1))
     if disk.damaged < len(records) - 1:
-        with pytest.raises(WorldError, match="is damaged, and"):
+        with pytest.raises(InfrastructureError, match="is damaged, and"):
             disk.load()
         assert disk.records == records
     else:
