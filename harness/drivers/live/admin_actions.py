@@ -17,8 +17,8 @@ from weaklink.harness.contracts.external_system import Database, Place, Places
 from weaklink.harness.contracts.nemesis import Load, Run, Save
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.cluster import Member
 from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
+from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.history.node_state import NodeId
 
 ASK_LIMIT = 1.0  # seconds for a node to say its version

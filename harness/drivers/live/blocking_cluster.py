@@ -20,7 +20,7 @@ from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
 from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
 from weaklink.harness.drivers.live.environment import Stage
-from weaklink.harness.drivers.live.external_cluster import Programs
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, invoke
 
@@ -89,8 +89,8 @@ class Console:
 
     def place(self, node: NodeId) -> Place:
         """Where clients reach a node of a database."""
-        assert isinstance(self._stage.cluster, Programs)
-        return self._stage.cluster.known[CLIENTS][node]
+        assert isinstance(self._stage.cluster, ExternalCluster)
+        return self._stage.cluster.network.routes[CLIENTS][node]
 
     def view(self) -> View:
         """The cluster now."""

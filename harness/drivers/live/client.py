@@ -40,7 +40,7 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.contracts.system import System, plain
 from weaklink.harness.drivers.live.clocks import Clock, Timers
 from weaklink.harness.drivers.live.network.connections import Codec, Dial, Place
-from weaklink.harness.drivers.live.stdio_cluster import Line, Speakers
+from weaklink.harness.drivers.live.stdio_cluster import Line, StdioCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op, fail
 
@@ -95,7 +95,7 @@ class Clients:
             count = self._setup.concurrency // self._setup.pipeline
             await asyncio.gather(*(gateways[nodes[i % len(nodes)]].begin() for i in range(count)))
 
-    def join(self, cluster: Speakers) -> None:
+    def join(self, cluster: StdioCluster) -> None:
         """Programs that speak by lines are asked through the cluster."""
         for node in self._setup.system.nodes:
             self._connections[node] = cluster.connect(node, self._received)

@@ -133,7 +133,7 @@ class _Run:
     async def _until_over(self) -> None:
         """Perform commands until Stop, reporting the status now and then."""
         self._cluster.roles.begin(self._observed)
-        self._cluster.look_out()
+        self._cluster.poll_triggers()
         self._perform(self._steps.start(self._clock.now()))
         while not self._over.done():
             self._on_status(Status(self._clock.now(), self._cluster.view()))

@@ -26,10 +26,11 @@ from weaklink.harness.drivers.live.child_runtime import to_its_end
 from weaklink.harness.drivers.live.client import Clients
 from weaklink.harness.drivers.live.clocks import RunClock
 from weaklink.harness.drivers.live.cluster import Cluster
-from weaklink.harness.drivers.live.external_cluster import Programs
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.options import Options
 from weaklink.harness.drivers.live.property_queries import Questions
-from weaklink.harness.drivers.live.stdio_cluster import Speakers
+from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
+from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
 from weaklink.harness.faults.injection import (
     administered,
     carry_out,
@@ -52,9 +53,11 @@ class Stage:
     ) -> None:
         self.options = Options.of(setup.options, len(everyone(setup.system)))
         self.clock = RunClock()
-        make: type[Cluster] = Programs if foreign(setup.system) else Cluster
+        make: Callable[[Setup, Path, Options], Cluster] = (
+            ExternalCluster if foreign(setup.system) else StateMachineCluster
+        )
         if speaks(setup.system):
-            make = Speakers
+            make = StdioCluster
         self.cluster = make(setup, folder, self.options)
         self.clients = Clients(setup, self.clock, completed, observed)
         self.questions: Questions | None = None
@@ -70,15 +73,15 @@ class Stage:
             if self.cluster.failed.done():  # what went wrong is a consequence of that
                 self.cluster.failed.result()
             raise
-        if isinstance(self.cluster, Programs):
-            await self.clients.enter(self.cluster.database, self.cluster.known[CLIENTS])
+        if isinstance(self.cluster, ExternalCluster):
+            await self.clients.enter(self.cluster.database, self.cluster.network.routes[CLIENTS])
             self.cluster.origin = time.monotonic_ns()  # clients may have taken long to begin
             if self._promises:
-                database, aside = self.cluster.database, self.cluster.aside
+                database, aside = self.cluster.database, self.cluster.network.direct
                 self.questions = Questions(
                     self._promises, database, aside, self.clock, self._observed
                 )
-        elif isinstance(self.cluster, Speakers):
+        elif isinstance(self.cluster, StdioCluster):
             self.clients.join(self.cluster)
         else:
             await self.clients.connect(self.cluster.fabric.clients(), self.cluster.secret)

@@ -20,10 +20,10 @@ from pathlib import Path
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import ClockFault, Nemesis, Outcome, moves_clocks
 from weaklink.harness.drivers.live import clocks, node_faults
-from weaklink.harness.drivers.live.cluster import Member
 from weaklink.harness.drivers.live.control_channel import ClockShows
 from weaklink.harness.drivers.live.control_file import mapped, words
 from weaklink.harness.drivers.live.hosts.probe import which
+from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.native_build import built
 
 LOOKS = 100  # times that is looked whether a program has read its clock

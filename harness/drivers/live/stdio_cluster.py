@@ -1,7 +1,7 @@
-"""The live cluster of programs that speak by lines (harness.contracts.stdio_node).
+"""The live cluster of programs that exchange JSON lines over standard input and output.
 
-They are children of the controller, and so is every message: what one writes is read here, and
-written to whom it is for when its link lets it pass. No port is opened, and nobody needs root.
+The programs are children of the controller, which routes every message and applies link faults
+to it. No port is opened, and no privileges are needed. See contracts/stdio_node.py.
 """
 
 from __future__ import annotations
@@ -21,130 +21,81 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Outcome, Shape
+from weaklink.harness.contracts.nemesis import CLIENTS, ClockFault, Cut, Link, Outcome, Shape
 from weaklink.harness.contracts.stdio_node import Body, Envelope, Speaking
 from weaklink.harness.contracts.system import plain
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.cluster import READY_LIMIT, Cluster, Member
+from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, Cluster
 from weaklink.harness.drivers.live.hosts.host import Running
 from weaklink.harness.drivers.live.hosts.probe import modules
+from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.network.fabric import Fabric
 from weaklink.harness.drivers.live.options import Options
+from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.faults.link_rules import Disturbances, bent
 from weaklink.harness.faults.triggers import RECEIVES, SENDS
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import UNREADABLE
 from weaklink.harness.store.message_log import MessageLog
 
-HARNESS = "c1000000"  # who greets the nodes: to them a client, with a number that no other reaches
-DATA = "WEAKLINK_DATA"  # names a program's own folder, in its environment
-DOWN = 1  # the error of a request that reached nobody
+HARNESS = "c1000000"  # The client ID of handshake messages. No real client has so high a number.
+DATA = "WEAKLINK_DATA"  # The environment variable that names a program's data directory.
+DOWN = 1  # The error code of a request to a node that is down.
 IDLE = "nodes never sent one another a message, so faults of the links between them changed nothing"
 
-Received = Callable[[NodeId, NodeId, Body], None]  # from a node, to a client
+Received = Callable[[NodeId, NodeId, Body], None]  # Takes the node, the client and the message.
 
 
-class Speakers(Cluster):
-    """Everything that runs beside the controller. Whoever makes one must `close` it."""
+class StdioCluster(Cluster):
+    """A cluster whose nodes exchange messages through the controller, over pipes."""
 
     def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
         super().__init__(setup, folder, options)
         self._system = cast(Speaking, plain(setup.system))
-        program, *arguments = self._system.program
-        if Path(program).is_file():  # else it is looked for where the shell would
-            program = str(Path(program).absolute())
-        self._command = (program, *arguments)
+        self._launcher = StdioLauncher(self._system, self._said)
         self._services = self._system.new_services(stream(setup.seed, "services"))
         self._latency = stream(setup.seed, "latency")
-        self._wires = Wires(stream(setup.seed, "network"), self._log_message)
-        self._ears: dict[NodeId, Ears] = {}
-        self._received: Received  # there once clients connect
+        self.fabric = self._wires = Wires(stream(setup.seed, "network"), self._log_message)
+        self._received: Received  # Set when the clients connect.
         self._accused: set[NodeId] = set()
         self._log = MessageLog(folder)
 
+    async def open(self) -> None:
+        await self.hosts.open()
+        await self._start_all(self._launcher)
+
+    async def close(self) -> None:
+        await super().close()
+        self._launcher.close()
+        self._log.close()
+
     def connect(self, node: NodeId, received: Received) -> Line:
-        """The clients' connection with a node; `received` takes what any node sends to a client."""
+        """Return the clients' connection to a node. `received` gets the responses of all nodes."""
         self._received = received
         return Line(partial(self._send, node))
 
+    async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
+        await self._supervisor.restart(self._nodes[node], self._launcher, self.origin)
+        return Outcome(True)
+
     async def wipe(self, node: NodeId) -> Outcome:
-        """Remove what a program that is down has in its own folder; the proof is how many files."""
-        member = self._members[node]
+        member = self._nodes[node]
         return Outcome(True, "", {"files": await member.host.call(host_files.remove, member.data)})
 
-    async def close(self) -> None:
-        """End every process, wherever it stands; nothing is left when this returns."""
-        await super().close()
-        for ears in self._ears.values():
-            ears.close()
-        self._log.close()
+    async def crash(self, node: NodeId, *, torn: bool) -> Outcome:
+        """Kill a node. Its writes are not tracked, so none of them is lost."""
+        return await self.kill(node)
+
+    async def set_clock(self, action: ClockFault) -> Outcome:
+        return Outcome(False, f"{self._system.name!r} does not support clock faults")
+
+    async def dump(self, node: NodeId, limit: float = RESPONSE_TIMEOUT_S) -> Dump | None:
+        """Return None, because the protocol has no request for a node's state."""
+        return None
 
     async def notes(self) -> Sequence[str]:
-        """That faults of links have changed nothing for programs that do not use these."""
+        """Return a note if link faults had no effect because the nodes never used the links."""
         return (IDLE,) * self._wires.are_idle
-
-    async def _lay(self) -> Fabric:
-        return self._wires
-
-    async def _clear(self, member: Member) -> None:
-        await member.host.call(host_files.remove, member.data)
-
-    async def _launch(self, member: Member) -> Running:
-        """Start a program, whose standard input and output end here."""
-        await member.host.call(host_files.make, member.data)
-        environment = {DATA: member.data, **modules(self._command)}
-        their_in, our_out = os.pipe()
-        our_in, their_out = os.pipe()
-        mouth, ears = os.fdopen(our_in, "rb", 0), os.fdopen(our_out, "wb", 0)
-        try:
-            running = await member.start(
-                environment, argv=self._command, stdio=(their_in, their_out)
-            )
-        except BaseException:
-            mouth.close()
-            ears.close()
-            raise
-        finally:
-            os.close(their_in)
-            os.close(their_out)
-        loop = asyncio.get_running_loop()
-        pipe, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, ears)
-        self._ears[member.name] = Ears(pipe)
-        await loop.connect_read_pipe(lambda: Mouth(partial(self._said, member)), mouth)
-        return running
-
-    async def _prepare(self, member: Member) -> None:
-        await self._greet(member, self._system.greetings(member.name)[:1])
-
-    async def _go(self, member: Member) -> None:
-        await self._greet(member, self._system.greetings(member.name)[1:])
-        self._ears[member.name].open()
-
-    async def _greet(self, member: Member, greetings: Sequence[Body]) -> None:
-        """Tell a program this, one after the other, and wait for its answers. Raises
-        InfrastructureError."""
-        for number, body in enumerate(greetings, 1):
-            if member.running is None:
-                raise InfrastructureError(await member.describe("ended by itself"))
-            what = f"{body['type']!r}"
-            answer = member.answer = asyncio.get_running_loop().create_future()
-            greeting = Envelope(HARNESS, member.name, {**body, "msg_id": number})
-            self._ears[member.name].greet(json.encode(greeting))
-            try:
-                async with asyncio.timeout(READY_LIMIT):
-                    reply: Body = await answer
-            except TimeoutError:
-                silent = f"did not answer {what} in {READY_LIMIT:.0f} s"
-                raise InfrastructureError(await member.describe(silent)) from None
-            finally:
-                member.answer = None
-            if reply.get("type") == "error":
-                raise InfrastructureError(
-                    await member.describe(f"answered {what} with an error: {reply}")
-                )
-
-    async def _last_dump(self, member: Member) -> Dump | None:
-        return None  # nobody knows how to ask a program what it holds
 
     # --- messages
 
@@ -165,9 +116,9 @@ class Speakers(Cluster):
 
     def _tell(self, node: NodeId, body: Body, line: bytes, *, at_once: bool = False) -> bool:
         """A message has arrived; nobody hears it where the program is down."""
-        if self._members[node].running is None:
+        if self._nodes[node].running is None:
             return False
-        self._ears[node].hear(line, at_once=at_once)
+        self._launcher.stdin[node].hear(line, at_once=at_once)
         self.awaited.named(node, RECEIVES, str(body.get("type")))
         return True
 
@@ -182,14 +133,14 @@ class Speakers(Cluster):
             self.awaited.named(member.name, SENDS, str(message.body.get("type")))
             if not self._pass_on(member.name, message, line):
                 self._accuse(member, line, f"there is no node {message.dest!r}")
-        elif member.answer is not None and not member.answer.done():
-            member.answer.set_result(message.body)
+        else:
+            member.resolve_request(message.body)
 
     def _pass_on(self, source: NodeId, message: Envelope, line: bytes) -> bool:
         """Take a message to whom it is for; False where there is no such name. `source` wrote it,
         and may have done so in a client's name, whose request it passes on."""
         to = message.dest
-        if to in self._members:
+        if to in self._nodes:
             is_answer = source in self._services
             arrive = partial(self._tell, to, message.body, line, at_once=is_answer)
             parcel = Parcel(source, line, arrive)
@@ -233,11 +184,81 @@ class Speakers(Cluster):
             f"{shortened(line.decode(errors='replace'))!r}. Standard output is for messages, "
             "standard error for everything else"
         )
-        if member.answer is not None and not member.answer.done():
-            member.answer.set_exception(InfrastructureError(text))
-        elif member.name not in self._accused:
+        if not member.fail_request(WorldError(text)) and member.name not in self._accused:
             self.unhealthy.append(text)
         self._accused.add(member.name)
+
+
+class StdioLauncher:
+    """The `HandshakeLauncher` of stdio programs. `on_line` receives each line that they write.
+
+    Attributes:
+        stdin: The standard input of each node's latest process.
+    """
+
+    def __init__(self, system: Speaking, on_line: Callable[[Member, bytes], None]) -> None:
+        self._system = system
+        self._on_line = on_line
+        program, *arguments = system.program
+        if Path(program).is_file():  # Otherwise it is looked up in PATH.
+            program = str(Path(program).absolute())
+        self._command = (program, *arguments)
+        self.stdin: dict[NodeId, Ears] = {}
+
+    async def reset(self, member: Member) -> None:
+        await member.host.call(host_files.remove, member.data)
+
+    async def launch(self, member: Member) -> Running:
+        await member.host.call(host_files.make, member.data)
+        environment = {DATA: member.data, **modules(self._command)}
+        child_stdin, stdin_fd = os.pipe()
+        stdout_fd, child_stdout = os.pipe()
+        stdout, stdin = os.fdopen(stdout_fd, "rb", 0), os.fdopen(stdin_fd, "wb", 0)
+        try:
+            running = await member.start(
+                environment, argv=self._command, stdio=(child_stdin, child_stdout)
+            )
+        except BaseException:
+            stdout.close()
+            stdin.close()
+            raise
+        finally:
+            os.close(child_stdin)
+            os.close(child_stdout)
+        loop = asyncio.get_running_loop()
+        pipe, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, stdin)
+        self.stdin[member.name] = Ears(pipe)
+        await loop.connect_read_pipe(lambda: Mouth(partial(self._on_line, member)), stdout)
+        return running
+
+    async def configure(self, member: Member) -> None:
+        await self._handshake(member, self._system.greetings(member.name)[:1])
+
+    async def activate(self, member: Member, origin: Nanos) -> None:
+        await self._handshake(member, self._system.greetings(member.name)[1:])
+        self.stdin[member.name].open()
+
+    async def ran_out_of_space(self, member: Member, exit_code: int) -> bool:
+        return False  # Stdio programs do not support disk faults.
+
+    def close(self) -> None:
+        """Close the standard input of all nodes."""
+        for stdin in self.stdin.values():
+            stdin.close()
+
+    async def _handshake(self, member: Member, requests: Sequence[Body]) -> None:
+        """Send requests one at a time. Raise WorldError unless each gets a positive reply."""
+        for msg_id, body in enumerate(requests, 1):
+            line = json.encode(Envelope(HARNESS, member.name, {**body, "msg_id": msg_id}))
+            kind = repr(body["type"])
+            send = partial(self.stdin[member.name].greet, line)
+            try:
+                reply: Body = await member.request(send, READY_TIMEOUT_S)
+            except TimeoutError:
+                event = f"did not answer {kind} in {READY_TIMEOUT_S:.0f} s"
+                raise WorldError(await member.describe(event)) from None
+            if reply.get("type") == "error":
+                raise WorldError(await member.describe(f"answered {kind} with an error: {reply}"))
 
 
 class Line:

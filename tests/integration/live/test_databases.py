@@ -31,7 +31,7 @@ from weaklink.harness.contracts.external_system import (
     Told,
 )
 from weaklink.harness.contracts.state_machine import CancelTimer, Complete, Observe, Send, SetTimer
-from weaklink.harness.drivers.live import cluster, external_cluster
+from weaklink.harness.drivers.live import external_network, infrastructure
 from weaklink.harness.drivers.live.cluster import Cluster
 from weaklink.harness.drivers.live.ports import Reserved
 from weaklink.harness.history.op import fail, info, invoke, ok, seen
@@ -94,7 +94,7 @@ def test_example_of_the_docs_is_killed_paused_and_found_linearizable(
 
     async def killed(self: Any, node: str) -> Any:
         proof = await kill(self, node)
-        others.extend(map(can_listen, self.places[node].ports.values()))
+        others.extend(map(can_listen, self.network.addresses[node].ports.values()))
         return proof
 
     monkeypatch.setattr(Cluster, "kill", killed)
@@ -114,7 +114,7 @@ def test_database_whose_port_others_take_as_it_starts_again_is_not_blamed(
     tiny: Plan, tmp_path: Path, ports: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        external_cluster, "sharing", dict
+        external_network, "sharing", dict
     )  # as of a program that no library reaches
     open_ports, said = Reserved.open, []
 
@@ -246,7 +246,7 @@ def test_database_cannot_be_simulated() -> None:
 def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
     tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster, "why_not_as_local", lambda: "the kernel says no")
+    monkeypatch.setattr(infrastructure, "why_not_as_local", lambda: "the kernel says no")
     parted = changed(tiny, nodes=2, nemesis=(Named("partition", {"at": "0s", "for": "1s"}),))
     assert not build.validate(parted)
     with pytest.raises(

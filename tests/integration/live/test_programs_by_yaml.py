@@ -21,7 +21,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import Cut, Kill, Mend, Start
-from weaklink.harness.drivers.live import cluster
+from weaklink.harness.drivers.live import infrastructure
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.plan.schema import Named
 from weaklink.harness.runner.build import load_plan
@@ -313,7 +313,7 @@ def test_node_that_waits_for_others_to_start_again_holds_up_no_other_fault(tmp_p
 def test_run_whose_nodes_share_this_machine_s_network_says_so(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster, "why_not_as_local", lambda: "the kernel says no")
+    monkeypatch.setattr(infrastructure, "why_not_as_local", lambda: "the kernel says no")
 
     def story() -> Any:
         yield Rest(0)

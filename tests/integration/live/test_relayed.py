@@ -16,7 +16,7 @@ import pytest
 
 from weaklink.harness.contracts.external_system import Place
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Mend, Shape
-from weaklink.harness.drivers.live import cluster
+from weaklink.harness.drivers.live import infrastructure
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import Relayed
@@ -184,7 +184,7 @@ def test_only_who_is_cut_off_cannot_connect_to_a_node_that_all_know_by_one_addre
     async def no_netem(hosts: object) -> str:
         return "this kernel has no netem"
 
-    monkeypatch.setattr(cluster, "why_no_netem", no_netem)
+    monkeypatch.setattr(infrastructure, "why_no_netem", no_netem)
     program = {
         "files": {"connects.py": CONNECTS},
         "command": [sys.executable, "connects.py", "{address}:{client}", "{each_peer}"],

@@ -16,12 +16,12 @@ from collections.abc import Sequence
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Crash, FillDisk, Nemesis, SlowDisk
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.cluster import Member
 from weaklink.harness.drivers.live.control_file import words
 from weaklink.harness.drivers.live.disks import fuse, lazyfs, seccomp, simulated
 from weaklink.harness.drivers.live.disks.wal import FILE, REFUSED
 from weaklink.harness.drivers.live.hosts.host import STOP_LIMIT, Host, Running, Task
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
+from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.options import AUTO, LAZYFS, OWN, SYSCALLS
 from weaklink.harness.history.node_state import NodeId
 

@@ -1,0 +1,157 @@
+"""Poll external programs for their readiness and their roles.
+
+External programs have no control pipe, so the controller queries them over the network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable
+
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.contracts.external_system import Database, Place
+from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
+from weaklink.harness.drivers.live.member import Member
+from weaklink.harness.drivers.live.ports import elsewhere
+from weaklink.harness.faults.injection import Roles
+
+READY_INTERVAL_S = 0.05
+ROLE_INTERVAL_S = 0.25
+SIMULATED_ROLE_INTERVAL_S = 1.0  # More frequent queries would dominate a simulated run.
+PROBE_TIMEOUT_S = 1.0
+SETTLE_TIME_S = 1.0  # A node without ports counts as ready once it has run for this long.
+
+
+class ReadinessProbe:
+    """Waits for external programs to come up.
+
+    Args:
+        is_blocked: Returns whether a node may be waiting for peers that are down or partitioned.
+    """
+
+    def __init__(
+        self, database: Database, network: ExternalNetwork, is_blocked: Callable[[Member], bool]
+    ) -> None:
+        self._database = database
+        self._network = network
+        self._is_blocked = is_blocked
+
+    async def wait_until_up(self, member: Member) -> None:
+        """Wait until a node accepts connections, or raise WorldError."""
+        await self._wait_until(member, _accepts_connections, "up")
+
+    async def wait_until_ready(self, member: Member) -> None:
+        """Wait until a node passes all its readiness checks, or raise WorldError."""
+        ready_text, started = self._database.part(member.name).greeting, time.monotonic()
+
+        async def is_ready(place: Place) -> bool:
+            if ready_text:
+                log = await member.host.call(host_files.read, member.log)
+                if ready_text.encode() not in log:
+                    raise WorldError(f"its log does not say {ready_text!r}")
+            elif not place.ports and time.monotonic() < started + SETTLE_TIME_S:
+                return False
+            await _accepts_connections(place)
+            await self._network.route_new_ports(member)
+            return await self._database.ready(place)
+
+        await self._wait_until(member, is_ready, "ready")
+
+    async def wait_until_serving(self, member: Member) -> None:
+        """Wait until a restarted node serves requests, exits, is blocked, or times out."""
+        deadline = time.monotonic() + self._database.part(member.name).wait
+        while member.running is not None and time.monotonic() < deadline:
+            if self._is_blocked(member):
+                return
+            if not await _failure_reason(
+                self._database.ready(self._network.addresses[member.name])
+            ):
+                return
+            await asyncio.sleep(READY_INTERVAL_S)
+
+    async def _wait_until(
+        self, member: Member, check: Callable[[Place], Awaitable[bool]], state: str
+    ) -> None:
+        """Poll until `check` passes, then admit clients. Being blocked restarts the timeout."""
+        place = self._network.addresses[member.name]
+        timeout_s = self._database.part(member.name).wait
+        deadline = time.monotonic() + timeout_s
+        while True:
+            if self._is_blocked(member):
+                deadline = time.monotonic() + timeout_s
+            reason = await _failure_reason(check(place))
+            # If the node has exited, any response came from another program.
+            if member.running is None or member.running.ended.is_set():
+                raise await self._startup_error(member, f"ended before it was {state}")
+            if not reason:
+                self._network.open_relays(member.name, for_clients=True)
+                return
+            if time.monotonic() > deadline:
+                if port := place.ports.get("client", 0):
+                    reason = await member.host.call(elsewhere, member.running.pid, port) or reason
+                raise await self._startup_error(
+                    member, f"not {state} in {timeout_s:g} s ({reason})"
+                )
+            await asyncio.sleep(READY_INTERVAL_S)
+
+    async def _startup_error(self, member: Member, event: str) -> WorldError:
+        message = await member.describe(event)
+        hints = await self._network.unreachable_service_hints(member.host)
+        return WorldError("\n".join([message, *hints]))
+
+
+async def poll_role(
+    member: Member,
+    database: Database,
+    network: ExternalNetwork,
+    roles: Roles,
+    *,
+    is_simulated: bool,
+) -> None:
+    """Keep a node's entry in `roles` current, and route the ports that it opens. Never returns.
+
+    Few databases read their role and their term atomically, so one response can combine values
+    from before and after an election. A term's leader is therefore recorded in the history only
+    after two identical responses in a row.
+    """
+    interval_s = SIMULATED_ROLE_INTERVAL_S if is_simulated else ROLE_INTERVAL_S
+    has_terms = database.part(member.name).has_terms
+    role: Role | None = None
+    while True:
+        previous, role, is_sure = role, None, True
+        if member.runs():
+            with contextlib.suppress(Exception):
+                async with asyncio.timeout(PROBE_TIMEOUT_S):
+                    role = await database.role(network.addresses[member.name])
+        if not member.paused:  # Its previous role is stale, whatever the epoch.
+            roles.clear(member.name)
+        if role is not None:
+            is_sure = role == previous or not (has_terms and role.name == "leader" and role.epoch)
+            roles.take(member.name, role, is_sure=is_sure, is_term=has_terms)
+        with contextlib.suppress(WorldError):  # The machine is busy. The next poll retries.
+            await network.route_new_ports(member)
+        await asyncio.sleep(interval_s if is_sure else ROLE_INTERVAL_S)
+
+
+async def _failure_reason(check: Awaitable[bool]) -> str:
+    """Return why a check failed (a timeout, an exception or a negative result), or ""."""
+    try:
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            return "" if await check else "it says so itself"
+    except WorldError as error:
+        return str(error)
+    except Exception as error:
+        first_line = str(error).splitlines()[:1]
+        return ": ".join([type(error).__name__, *first_line])
+
+
+async def _accepts_connections(place: Place) -> bool:
+    """Connect to a node's client port, if it has one. Raise OSError on failure."""
+    if "client" in place.ports:
+        _, writer = await asyncio.open_connection(place.address, place.ports["client"])
+        writer.close()
+    return True

@@ -1,0 +1,97 @@
+"""The first start of an external system: its nodes, jobs and setup tasks, in dependency order."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection, Mapping
+
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.contracts.external_system import Database
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
+from weaklink.harness.drivers.live.external_probes import ReadinessProbe
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.member import Member
+from weaklink.harness.drivers.live.supervisor import Supervisor
+from weaklink.harness.history.node_state import NodeId
+
+SETUP_RETRY_DELAY_S = 0.3
+
+
+class StartupSequence:
+    """Brings up an external system, one stage after another."""
+
+    def __init__(
+        self,
+        database: Database,
+        network: ExternalNetwork,
+        supervisor: Supervisor,
+        launcher: ExternalLauncher,
+        probe: ReadinessProbe,
+    ) -> None:
+        self._database = database
+        self._network = network
+        self._supervisor = supervisor
+        self._launcher = launcher
+        self._probe = probe
+
+    async def run(self, nodes: Mapping[NodeId, Member], job_host: Host) -> None:
+        """Return once all nodes are ready and all jobs and setup tasks have succeeded.
+
+        Raises:
+            WorldError: If one of them fails or times out.
+        """
+        for stage in self._database.stages():
+            members = [nodes[name] for name in stage if name in nodes]
+            steps = [
+                self._run_setup_task(name)
+                if name in self._database.deeds
+                else self._run_job(Member(name, job_host))
+                for name in stage
+                if name not in nodes
+            ]
+            await asyncio.gather(self._start_nodes(members), *steps)
+
+    async def _start_nodes(self, members: Collection[Member]) -> None:
+        await asyncio.gather(
+            *(self._supervisor.spawn(member, self._launcher) for member in members)
+        )
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                for member in members:
+                    tasks.create_task(self._probe.wait_until_ready(member))
+        except ExceptionGroup as group:  # Before Python 3.11.4, `except*` wraps what it raises.
+            expected = (error for error in group.exceptions if isinstance(error, WorldError))
+            raise next(expected, group) from None
+
+    async def _run_job(self, job: Member) -> None:
+        """Run a one-off command, such as a migration, to completion."""
+        timeout_s = self._database.part(job.name).wait
+        running = await self._launcher.launch_job(job)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await running.ended.wait()
+            failure = ""
+        except TimeoutError:
+            failure = f"has not ended in {timeout_s:g} s"
+        if (code := await running.reap()) and not failure:
+            failure = f"ended with code {code}"
+        if failure:
+            lines = await job.host.call(host_files.tail, job.log)
+            raise WorldError(f"{job.name} {failure}; last lines of {job.log}: {lines}")
+
+    async def _run_setup_task(self, name: str) -> None:
+        """Retry a setup task until it succeeds or times out."""
+        deadline = time.monotonic() + self._database.wait
+        while True:
+            try:
+                await self._database.do(name, self._network.routes[CLIENTS])
+                return
+            except WorldError as error:
+                if time.monotonic() > deadline:
+                    message = f"{name} could not be done in {self._database.wait:g} s"
+                    raise WorldError(f"{message}: {error}") from None
+            await asyncio.sleep(SETUP_RETRY_DELAY_S)

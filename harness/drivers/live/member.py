@@ -1,0 +1,99 @@
+"""A node of a live cluster, and the controller's knowledge of its process."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.hosts.host import Host, Pipe, Running, Task
+from weaklink.harness.history import assertions
+from weaklink.harness.history.node_state import NodeId
+
+
+class Member:
+    """A node, its host, and the state of its process. Paths refer to the node's host."""
+
+    def __init__(self, name: NodeId, host: Host) -> None:
+        self.name = name
+        self.host = host
+        self.folder = host.folder(name)
+        self.log = f"{self.folder}/node.log"
+        self.wal = f"{self.folder}/wal"
+        self.data = f"{self.folder}/data"  # The data directory of an external program.
+        self.stop_signal = signal.SIGTERM  # Requests a graceful shutdown.
+        self.running: Running | None = None
+        self.paused = False
+        self.incarnation = 0
+        self.killed = False  # A fault stopped the process, so its exit is not a crash.
+        self.write_rejected = False  # Its full disk rejected a write.
+        self.out_of_space = False  # It exited because a fault had filled its disk.
+        self.peak_mb = 0.0
+        self.syncs = 0
+        self._response: asyncio.Future[Any] | None = None
+
+    def runs(self) -> bool:
+        """Return whether the node is up and not paused."""
+        return self.running is not None and not self.paused
+
+    async def start(
+        self, environment: Mapping[str, str], pipe: Pipe | None = None, **task_fields: Any
+    ) -> Running:
+        """Start the node's next incarnation.
+
+        Raises:
+            WorldError: If the host cannot start the process.
+        """
+        self.incarnation += 1
+        self.killed = self.paused = self.out_of_space = self.write_rejected = False
+        variables = {**environment, **assertions.file_of(self.folder, self.incarnation)}
+        task = Task(
+            name=self.name, folder=self.folder, log=self.log, environment=variables, **task_fields
+        )
+        self.running = await self.host.start(task, pipe)
+        return self.running
+
+    async def request(self, send: Callable[[], None], timeout_s: float) -> Any:
+        """Send a request to the node, and return the value that is passed to `resolve_request`.
+
+        Raises:
+            WorldError: If the node is down, or exits before it responds.
+            TimeoutError: If the node does not respond in time.
+        """
+        if self.running is None:
+            raise WorldError(await self.describe("ended by itself"))
+        response = self._response = asyncio.get_running_loop().create_future()
+        send()
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await response
+        finally:
+            self._response = None
+
+    def resolve_request(self, response: object) -> None:
+        """Complete the pending request, if there is one."""
+        if self._response is not None and not self._response.done():
+            self._response.set_result(response)
+
+    def fail_request(self, error: WorldError) -> bool:
+        """Fail the pending request, and return whether there was one."""
+        if self._response is None or self._response.done():
+            return False
+        self._response.set_exception(error)
+        return True
+
+    async def describe(self, event: str) -> str:
+        """Return a message that reports `event` together with the last lines of the node's log."""
+        try:
+            lines = await self.host.call(host_files.tail, self.log)
+        except WorldError as error:
+            lines = f"({error})"
+        return f"node {self.name} {event}; last lines of {self.log}: {lines}"
+
+    async def measure(self) -> None:
+        """Update the node's peak memory use."""
+        if self.running is not None:
+            self.peak_mb = max(self.peak_mb, await self.running.peak_mb())

@@ -1,0 +1,182 @@
+"""The process lifecycle of live nodes: start, signal, detect exits and reap.
+
+The `Supervisor` is the same for every kind of system. A `Launcher` supplies what differs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Protocol
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.drivers.live.hosts.host import GONE, RUNNING, STOPPED, Running
+from weaklink.harness.drivers.live.member import Member
+from weaklink.harness.faults.injection import Roles
+from weaklink.harness.history.formatting import several
+from weaklink.harness.history.node_state import NodeId
+
+READY_TIMEOUT_S = 30.0  # On a busy machine, Python's imports alone can take ten seconds.
+RESTART_DELAY_S = 1.0
+
+
+class Launcher(Protocol):
+    """Starts the process of one kind of node."""
+
+    async def reset(self, member: Member) -> None:
+        """Remove what an earlier run left in the node's directory, before its first start."""
+        ...
+
+    async def launch(self, member: Member) -> Running:
+        """Start the node's process, or raise WorldError."""
+        ...
+
+    async def ran_out_of_space(self, member: Member, exit_code: int) -> bool:
+        """Return whether the node exited because a fault had filled its disk."""
+        ...
+
+
+class HandshakeLauncher(Launcher, Protocol):
+    """A launcher of nodes that start in two phases, so that all can begin at the same time."""
+
+    async def configure(self, member: Member) -> None:
+        """Send a new process its identity, or raise WorldError."""
+        ...
+
+    async def activate(self, member: Member, origin: Nanos) -> None:
+        """Let a configured node begin its work, or raise WorldError.
+
+        `origin` is the controller's monotonic clock at the start of the run.
+        """
+        ...
+
+
+class Supervisor:
+    """Controls the processes of a cluster's nodes, and owns the tasks that monitor them.
+
+    Args:
+        roles: A node's role is removed from it when the node's process ends.
+        on_exit: Called when a process exits although no fault stopped it. The error is None if
+            a full disk explains the exit, or if a pending request has already failed with it.
+    """
+
+    def __init__(
+        self, roles: Roles, on_exit: Callable[[Member, WorldError | None], Awaitable[None]]
+    ) -> None:
+        self._roles = roles
+        self._on_exit = on_exit
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._closed = False
+
+    async def spawn(self, member: Member, launcher: Launcher) -> None:
+        """Start a node's process and monitor it, or raise WorldError."""
+        if self._closed:
+            raise WorldError("the run is over")
+        if not member.incarnation:
+            await launcher.reset(member)
+        self.run_in_background(self._monitor(member, await launcher.launch(member), launcher))
+
+    async def restart(self, member: Member, launcher: HandshakeLauncher, origin: Nanos) -> None:
+        """Spawn, configure and activate a node. On WorldError, no process is left running."""
+        try:
+            await self.spawn(member, launcher)
+            await launcher.configure(member)
+            await launcher.activate(member, origin)
+        except WorldError:
+            if member.running is not None:
+                await self.reap(member)
+            raise
+
+    async def request_shutdown(self, member: Member, grace: Nanos) -> None:
+        """Send a node its stop signal, and wait up to `grace` for its main process to exit."""
+        running = member.running
+        assert running is not None
+        member.killed = True
+        await member.measure()
+        running.signal(member.stop_signal)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(grace / SECOND):
+                await running.ended.wait()
+
+    async def kill(self, member: Member) -> dict[str, int]:
+        """Send SIGKILL to all processes of a node, and return evidence of how it ended."""
+        running = member.running
+        assert running is not None
+        member.killed = True
+        await member.measure()
+        kill_point = await running.make(GONE)
+        code = await self.reap(member)
+        evidence = {"signal": -code} if code < 0 else {"exit": code}
+        return {**evidence, kill_point: 1} if kill_point else evidence
+
+    async def set_paused(self, member: Member, paused: bool) -> str:
+        """Stop or continue all processes of a node, and return the state that the host confirms."""
+        assert member.running is not None
+        state = STOPPED if paused else RUNNING
+        await member.running.make(state)
+        member.paused = paused
+        return state
+
+    async def reap(self, member: Member) -> int:
+        """Mark a node as down, kill its remaining processes, and return its exit code."""
+        running, member.running = member.running, None
+        member.paused = False
+        self._roles.clear(member.name)
+        assert running is not None
+        return await running.reap()
+
+    def run_in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine until it finishes or the supervisor is closed."""
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def close(self) -> None:
+        """Cancel the background tasks, and refuse to start further processes."""
+        self._closed = True
+        for task in self._tasks:
+            task.cancel()
+
+    async def _monitor(self, member: Member, running: Running, launcher: Launcher) -> None:
+        await running.ended.wait()
+        if self._closed or member.killed or member.running is not running:
+            return
+        code = await self.reap(member)
+        member.out_of_space = await launcher.ran_out_of_space(member, code)
+        status = f"signal {-code}" if code < 0 else f"exit code {code}"
+        error = WorldError(await member.describe(f"ended by itself ({status})"))
+        is_accounted_for = member.fail_request(error) or member.out_of_space
+        await self._on_exit(member, None if is_accounted_for else error)
+
+
+class AutoRestarter:
+    """Restarts crashed nodes after a delay, as a service manager would."""
+
+    def __init__(
+        self, supervisor: Supervisor, start: Callable[[NodeId], Awaitable[object]]
+    ) -> None:
+        self._supervisor = supervisor
+        self._start = start
+        self._restarts: Counter[NodeId] = Counter()
+
+    def schedule(self, member: Member) -> None:
+        """Restart a node soon, unless a fault stops or starts it first."""
+        self._restarts[member.name] += 1
+        self._supervisor.run_in_background(self._restart(member, member.incarnation))
+
+    def notes(self) -> list[str]:
+        """Return one note for each node that had to be restarted."""
+        return [
+            f"{node} ended by itself and was started again, {several(count, 'time')}"
+            for node, count in self._restarts.items()
+        ]
+
+    async def _restart(self, member: Member, incarnation: int) -> None:
+        await asyncio.sleep(RESTART_DELAY_S)
+        if member.incarnation == incarnation and not (member.killed or member.running):
+            # If the node exits again, the supervisor reports that, which schedules a new attempt.
+            with contextlib.suppress(WorldError):
+                await self._start(member.name)
