@@ -1,0 +1,147 @@
+"""Handle the requests that guests send to the simulator, other than those for the network."""
+
+from __future__ import annotations
+
+import os
+import termios
+from collections.abc import Callable
+from typing import Any, NoReturn, Protocol
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import WorldError
+from weaklink.harness.drivers.process_sim.host import Process, Surroundings
+from weaklink.harness.drivers.process_sim.network import AT_HOME
+from weaklink.harness.drivers.process_sim.scheduler import Schedule
+
+ONLY_PYTHON = (
+    "only Python programs can be simulated: 3.9 or newer, without the options -I, -E and -S. "
+    "Run others live (--driver live)"
+)
+SIGKILL = 9
+LOCAL_LATENCY = AT_HOME[0]  # Between two processes of one host.
+
+
+class ProcessControl(Surroundings, Protocol):
+    """The part of the simulator that guest requests act on."""
+
+    schedule: Schedule
+    notes: dict[str, None]
+
+    def fork(self, parent: Process) -> Process: ...
+    def kill(self, process: Process) -> None: ...
+    def remove(self, process: Process) -> None: ...
+
+
+class GuestRequests:
+    """The handlers of process, thread, disk and debugger requests.
+
+    Attributes:
+        handlers: By request name. Each takes the requesting process and the request's arguments.
+    """
+
+    def __init__(self, simulator: ProcessControl) -> None:
+        self._simulator = simulator
+        # For each program, the C libraries that it has imported and their pure Python alternatives.
+        self._native_libraries: dict[str, dict[str, str]] = {}
+        self._terminal_modes: list[Any] = []  # As they were before a debugger used the terminal.
+        self.handlers: dict[str, Callable[..., Any]] = {
+            "choose": self._choose,
+            "doomed": self._reach_kill_point,
+            "fork": lambda process: simulator.fork(process).number,
+            "kill": self._send_signal,
+            "look": self._wake_neighbors,
+            "note": self._add_note,
+            "outside": self.reject_real_socket,
+            "quit": self._quit_debugger,
+            "started": self._register_pid,
+            "suspect": self._register_native_library,
+            "sync": self._sync,
+            "terminal": self._claim_terminal,
+            "thread": self._thread_delay,
+        }
+
+    def restore_terminal(self) -> None:
+        """Restore the terminal's modes. A debugger that is killed at its prompt leaves echo off."""
+        if self._terminal_modes:
+            termios.tcsetattr(0, termios.TCSADRAIN, self._terminal_modes)
+
+    def reject_real_socket(self, process: Process, program: str = "") -> NoReturn:
+        """Raise WorldError because a child `program`, or else C code, has opened a real socket."""
+        if program:
+            message = f"{process.name} has started {program}, which opened a socket"
+            raise WorldError(f"{message}: {ONLY_PYTHON}")
+        location, imported = process.place(), self._native_libraries.get(process.name, {})
+        suspects = [name for name in imported if f"/{name}/" in location] or [*imported]
+        alternatives = " or ".join(filter(None, map(imported.get, suspects)))
+        libraries = f" of {' or '.join(suspects)}" if suspects else ""
+        raise WorldError(
+            f"{process.name} used a socket in C code{libraries}"
+            f"{f' in {location}' if location else ''}, which cannot be simulated. "
+            f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)"
+        )
+
+    def _choose(self, process: Process, label: str, bound: int) -> int:
+        return self._simulator.schedule.vary(f"{label} {process.host.name}", bound)
+
+    def _thread_delay(self, process: Process, thread: int, location: str) -> Nanos:
+        """Return how long a thread is suspended before it continues."""
+        description = f"a thread of {process.name}{f' in {location}' if location else ''}"
+        return self._simulator.schedule.step((process.number, thread), lambda: description)
+
+    def _add_note(self, process: Process, text: str) -> None:
+        self._simulator.notes[f"{process.name}: {text}"] = None
+
+    def _register_native_library(self, process: Process, library: str, alternative: str) -> None:
+        self._native_libraries.setdefault(process.name, {})[library] = alternative
+
+    def _register_pid(self, process: Process, child: int, pid: int) -> None:
+        self._simulator.processes[child].follow(pid)
+
+    def _send_signal(
+        self, process: Process, number: int, signal: int, to_descendants: bool = False
+    ) -> bool:
+        """Signal a process of the same host, and return whether it exists."""
+        simulator = self._simulator
+        target = simulator.processes.get(number)
+        if target is None or target.host is not process.host:
+            return False
+        for other in simulator.of(target.host) if to_descendants else ():
+            if other.parent == number:
+                self._send_signal(process, other.number, signal, True)
+        if signal == SIGKILL:
+            simulator.at(simulator.now, simulator.remove, target)
+        elif signal:
+            simulator.at(
+                simulator.now + LOCAL_LATENCY, simulator.give, target, [("signal", signal)]
+            )
+        return True
+
+    def _reach_kill_point(self, process: Process, point: str) -> None:
+        """Kill the whole node of a process that has reached the point chosen for a kill."""
+        simulator = self._simulator
+        while process.parent:
+            process = simulator.processes[process.parent]
+        process.doomed = point
+        simulator.at(simulator.now, simulator.kill, process)
+
+    def _sync(self, process: Process, path: str) -> None:
+        if process.host.disk:
+            process.host.disk.sync(path)
+
+    def _wake_neighbors(self, process: Process) -> None:
+        """Make the other processes of the host poll the state that they share with this one."""
+        simulator = self._simulator
+        for other in simulator.of(process.host):
+            if other is not process:
+                simulator.at(simulator.now + LOCAL_LATENCY, simulator.give, other, [("look",)])
+
+    def _claim_terminal(self, process: Process) -> str:
+        """Return the path of Weaklink's terminal for use by a debugger, or "" if there is none."""
+        if not os.isatty(0):
+            return ""
+        process.is_debugged = True
+        self._terminal_modes = self._terminal_modes or termios.tcgetattr(0)
+        return os.ttyname(0)
+
+    def _quit_debugger(self, process: Process) -> NoReturn:
+        raise KeyboardInterrupt
