@@ -144,7 +144,9 @@ class _Tracer:
         if step.kind != START and self._unchecked:
             self.run.check()
         step.is_late = not any(a <= step.time <= b - FLIGHT for a, b in self._spans)
-        core = tap.core if me in self.run.nodes else None  # a client's fields only repeat its op
+        core = (
+            tap.core if me in self.run.cluster.nodes else None
+        )  # a client's fields only repeat its op
         before = self._fields.get(me) or _fields(old if step.kind == START else core)
         step.cause = self._sender(step) if step.kind == MESSAGE else None
         number = len(self.steps)
@@ -156,7 +158,7 @@ class _Tracer:
             raise
         after = self._fields[me] = _fields(core)
         step.changes = _changes(before, after, now) if before else {}
-        if me in self.run.nodes:
+        if me in self.run.cluster.nodes:
             self._unchecked[me] = number
         for place, effect in enumerate(step.effects):
             if type(effect) is Send:

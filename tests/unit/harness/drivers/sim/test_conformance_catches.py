@@ -10,14 +10,15 @@ from msgspec.structs import replace
 
 from weaklink.harness.contracts.nemesis import Outcome
 from weaklink.harness.drivers.sim.cluster import Client, Disk, Endpoint, Network, Node
-from weaklink.harness.drivers.sim.driver import SimDriver, SimRun
+from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import Simulator
 from weaklink.harness.testing import driver_conformance as promised
 from weaklink.harness.testing.driver_conformance import Promise, keep
 
 _disturb = Network.disturb
 _mend = Network.mend
-_set_clock = SimRun.set_clock
+_set_clock = SimCluster.set_clock
 
 
 def _deaf_disturb(self: Network, action: Any) -> None:
@@ -68,7 +69,7 @@ def _forget_inbox(self: Any, name: str) -> Outcome:
     node = self.nodes[name]
     node.paused = False
     node.inbox.clear()
-    self.sim.unblock(node)
+    self._sim.unblock(node)
     return Outcome(True)
 
 
@@ -78,7 +79,7 @@ def _nothing(self: Any, *_: Any) -> None:
 
 def _rehire(self: Any, client: Client, process: int) -> None:
     """The thread's next process gets the client whose outcome is unknown."""
-    self.clients[process + self.setup.concurrency] = self.clients.pop(process)
+    self._by_process[process + self._setup.concurrency] = self._by_process.pop(process)
 
 
 def _wipe_nothing(self: Any, name: str) -> Outcome:
@@ -90,12 +91,12 @@ def _last_said(self: Any, data: Any) -> None:
 
 
 def _observe_all(self: Any, client: Client, op: Any) -> None:
-    self.steps.observed(op, self.time())
+    self._on_observed(op)
 
 
 def _never_dismissed(self: Any, client: Client, op: Any) -> None:
     client.open.clear()
-    self._go_on([Outcome(True, "", {"type": op.type, "value": op.value})])
+    self._on_administered(replace(op, type="ok"))
 
 
 def _still_clock(self: Any, action: Any) -> Outcome:
@@ -106,8 +107,8 @@ def _fast_timers(self: Any, action: Any) -> Outcome:
     """A clock that is bumped takes the timers along."""
     moved, node = _set_clock(self, action), self.nodes[action.node]
     for timer in node.timers.values():
-        timer.deadline = max(self.sim.now, timer.deadline - getattr(action, "by", 0))
-        self.sim._queue_timer(node, timer, timer.deadline)
+        timer.deadline = max(self._sim.now, timer.deadline - getattr(action, "by", 0))
+        self._sim._queue_timer(node, timer, timer.deadline)
     return moved
 
 
@@ -168,46 +169,54 @@ BROKEN: tuple[tuple[str, Callable[..., Any], Promise], ...] = (
     ),
     ("drivers.sim.cluster.Endpoint.forget_timers", _keep_timers, promised.old_timers_never_fire),
     (
-        "drivers.sim.driver.SimRun.pause",
+        "drivers.sim.fault_target.SimCluster.pause",
         _no_pause,
         promised.a_paused_node_misses_time_and_keeps_its_state,
     ),
     (
-        "drivers.sim.driver.SimRun.resume",
+        "drivers.sim.fault_target.SimCluster.resume",
         _forget_inbox,
         promised.a_paused_node_misses_time_and_keeps_its_state,
     ),
-    ("drivers.sim.driver.SimRun._retire", _rehire, promised.an_unknown_outcome_retires_the_process),
+    (
+        "drivers.sim.client_pool.ClientPool._retire",
+        _rehire,
+        promised.an_unknown_outcome_retires_the_process,
+    ),
     ("faults.injection.Roles.clear", _nothing, promised.the_newest_role_wins),
     ("faults.injection.Members.note", _last_said, promised.the_newest_members_are_seen),
-    ("drivers.sim.driver.SimRun.wipe", _wipe_nothing, promised.a_wiped_node_starts_with_nothing),
     (
-        "drivers.sim.driver.SimRun._observed",
+        "drivers.sim.fault_target.SimCluster.wipe",
+        _wipe_nothing,
+        promised.a_wiped_node_starts_with_nothing,
+    ),
+    (
+        "drivers.sim.client_pool.ClientPool.on_observe",
         _observe_all,
         promised.an_administrator_is_waited_for,
     ),
     (
-        "drivers.sim.driver.SimRun._administered",
+        "drivers.sim.client_pool.ClientPool._finish_administration",
         _never_dismissed,
         promised.an_administrator_that_is_not_answered_gives_up,
     ),
     (
-        "drivers.sim.driver.SimRun._dumps",
+        "drivers.sim.fault_target.SimCluster.dumps",
         lambda self: {},
         promised.what_nodes_held_and_noted_is_kept,
     ),
     (
-        "drivers.sim.driver.SimRun.set_clock",
+        "drivers.sim.fault_target.SimCluster.set_clock",
         _still_clock,
         promised.a_clock_that_is_bumped_shows_so_and_can_be_reset,
     ),
     (
-        "drivers.sim.driver.SimRun.set_clock",
+        "drivers.sim.fault_target.SimCluster.set_clock",
         _still_clock,
         promised.a_clock_that_strobes_jumps_there_and_back,
     ),
     (
-        "drivers.sim.driver.SimRun.set_clock",
+        "drivers.sim.fault_target.SimCluster.set_clock",
         _fast_timers,
         promised.timers_keep_true_time_whatever_a_clock_shows,
     ),
