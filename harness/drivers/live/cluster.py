@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import (
@@ -93,11 +93,11 @@ class Cluster(ABC):
 
     @abstractmethod
     async def open(self) -> None:
-        """Open the hosts and the fabric, and start all nodes, or raise WorldError."""
+        """Open the hosts and the fabric, and start all nodes, or raise InfrastructureError."""
 
     @abstractmethod
     async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
-        """Restart a node from its directory, or raise WorldError.
+        """Restart a node from its directory, or raise InfrastructureError.
 
         With `serves`, also wait until the node serves requests, if the cluster can detect that.
         """
@@ -111,7 +111,7 @@ class Cluster(ABC):
         """Return a node's state, or None if the system cannot report it.
 
         Raises:
-            WorldError: If the node does not respond within `limit` seconds.
+            InfrastructureError: If the node does not respond within `limit` seconds.
         """
 
     async def close(self) -> None:
@@ -192,7 +192,7 @@ class Cluster(ABC):
         """Return a node's state at the end of the run. A node that fails to is unhealthy."""
         try:
             return await self.dump(node)
-        except WorldError as error:
+        except InfrastructureError as error:
             self.unhealthy.append(str(error))
             return None
 
@@ -270,7 +270,7 @@ class Cluster(ABC):
 
     @abstractmethod
     async def set_clock(self, action: ClockFault) -> Outcome:
-        """Shift or reset a node's clock, or raise WorldError."""
+        """Shift or reset a node's clock, or raise InfrastructureError."""
 
     async def operate(self, action: OfPrograms) -> Outcome:
         """Perform an administrative action. Only external programs support these."""
@@ -283,11 +283,11 @@ class Cluster(ABC):
         is_full = self._nodes[node].out_of_space and (node, FULL) in self.ills.now
         return is_full or (node, DAMAGED) in self.ills.now
 
-    async def blame(self, node: NodeId, error: WorldError) -> None:
+    async def blame(self, node: NodeId, error: InfrastructureError) -> None:
         """Record that a node is not running, and attribute that to it or to its environment."""
         (self.hindered if isinstance(error, PortTaken) else self.unhealthy).append(str(error))
 
-    async def _on_exit(self, member: Member, error: WorldError | None) -> None:
+    async def _on_exit(self, member: Member, error: InfrastructureError | None) -> None:
         if error is not None:
             await self.blame(member.name, error)
         await self.fabric.detach(member.name)

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import error_text, foreign
 from weaklink.harness.contracts.nemesis import (
@@ -133,7 +133,7 @@ class ExternalCluster(Cluster):
                 self._supervisor.run_in_background(self._monitor_start(member, member.incarnation))
             else:
                 await self._probe.wait_until_up(member)
-        except WorldError:
+        except InfrastructureError:
             await self._abandon_start(member)
             raise
         if serves:
@@ -144,7 +144,7 @@ class ExternalCluster(Cluster):
         """Record a failure if a restarted node never accepts connections."""
         try:
             await self._probe.wait_until_up(member)
-        except WorldError as error:
+        except InfrastructureError as error:
             if member.incarnation == incarnation and not member.killed:
                 await self._abandon_start(member)
                 if not self.is_excused(member.name):
@@ -160,7 +160,7 @@ class ExternalCluster(Cluster):
         peers = (other for other in self._nodes.values() if other is not member)
         return bool(self.tags) or not all(peer.runs() for peer in peers)
 
-    async def blame(self, node: NodeId, error: WorldError) -> None:
+    async def blame(self, node: NodeId, error: InfrastructureError) -> None:
         """Record that a node is not running, or restart it if the plan asks for that.
 
         The node is not at fault if another program has taken its port, or if it lacks its peers.
@@ -168,7 +168,9 @@ class ExternalCluster(Cluster):
         place, member = self.network.addresses[node], self._nodes[node]
         if member.running is None:
             ports = list(place.ports.values())
-            with contextlib.suppress(WorldError):  # A lost host is reported through `failed`.
+            with contextlib.suppress(
+                InfrastructureError
+            ):  # A lost host is reported through `failed`.
                 if conflict := await member.host.call(taken, place.address, ports):
                     error = PortTaken(f"{conflict} while {node} was down: {error}")
         restarts = self.database.part(node).restarts
@@ -207,7 +209,7 @@ class ExternalCluster(Cluster):
         return await super().touch_disk(action)
 
     async def operate(self, action: OfPrograms) -> Outcome:
-        """Run a command, back up, restore or reconfigure a node, or raise WorldError."""
+        """Run a command, back up, restore or reconfigure a node, or raise InfrastructureError."""
         operator = self._launcher.operator
         if isinstance(action, Run):
             urls = self.database.urls(self.network.advertised_to(CLIENTS))
@@ -217,7 +219,7 @@ class ExternalCluster(Cluster):
         if isinstance(action, Finish):
             try:
                 return Outcome(True, "", await operator.finish(action.tag))
-            except WorldError as error:
+            except InfrastructureError as error:
                 self.unhealthy.append(str(error))
                 return Outcome(False, str(error))
         member = self._nodes[action.node]
@@ -236,7 +238,7 @@ class ExternalCluster(Cluster):
             return None if state is None else dump_of([], state)
         except Exception as error:
             event = f"did not say what it holds ({error_text(error)})"
-            raise WorldError(await self._nodes[node].describe(event)) from error
+            raise InfrastructureError(await self._nodes[node].describe(event)) from error
 
     async def final_dump(self, node: NodeId) -> Dump | None:
         """Return a node's final state, with retries because it may still be recovering.
@@ -245,7 +247,7 @@ class ExternalCluster(Cluster):
         """
         deadline = time.monotonic() + FINAL_DUMP_TIMEOUT_S
         while time.monotonic() < deadline and self._nodes[node].running is not None:
-            with contextlib.suppress(WorldError):
+            with contextlib.suppress(InfrastructureError):
                 return await self.dump(node)
             await asyncio.sleep(FINAL_DUMP_RETRY_DELAY_S)
         return None

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Database, Place, Places
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.faketime import sharing
@@ -67,7 +67,7 @@ class ExternalNetwork:
         self._nat_lock = asyncio.Lock()
 
     async def open(self, fabric: Fabric) -> None:
-        """Assign addresses and set up the routes over an open fabric, or raise WorldError."""
+        """Assign addresses and set up routes over an open fabric, or raise InfrastructureError."""
         self.direct = self.addresses = self._assign_addresses()
         if isinstance(fabric, Relayed):
             self._relays = fabric
@@ -167,7 +167,7 @@ class ExternalNetwork:
         A port on which several nodes listen stays private to each of them.
 
         Raises:
-            WorldError: If nft fails.
+            InfrastructureError: If nft fails.
         """
         if not (self._uses_loopback and isinstance(self._hosts, Namespaces)):
             return
@@ -239,4 +239,4 @@ class ExternalNetwork:
 async def _run_nft(host: Host, command: Sequence[str], script: str) -> None:
     result = await host.run(command, input=script.encode())
     if result.code:
-        raise WorldError(f"{host.name}: {result.complaint}")
+        raise InfrastructureError(f"{host.name}: {result.complaint}")

@@ -10,7 +10,7 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Database, Place
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live import host_files
@@ -41,18 +41,18 @@ class ReadinessProbe:
         self._is_blocked = is_blocked
 
     async def wait_until_up(self, member: Member) -> None:
-        """Wait until a node accepts connections, or raise WorldError."""
+        """Wait until a node accepts connections, or raise InfrastructureError."""
         await self._wait_until(member, _accepts_connections, "up")
 
     async def wait_until_ready(self, member: Member) -> None:
-        """Wait until a node passes all its readiness checks, or raise WorldError."""
+        """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
         ready_text, started = self._database.part(member.name).greeting, time.monotonic()
 
         async def is_ready(place: Place) -> bool:
             if ready_text:
                 log = await member.host.call(host_files.read, member.log)
                 if ready_text.encode() not in log:
-                    raise WorldError(f"its log does not say {ready_text!r}")
+                    raise InfrastructureError(f"its log does not say {ready_text!r}")
             elif not place.ports and time.monotonic() < started + SETTLE_TIME_S:
                 return False
             await _accepts_connections(place)
@@ -98,10 +98,10 @@ class ReadinessProbe:
                 )
             await asyncio.sleep(READY_INTERVAL_S)
 
-    async def _startup_error(self, member: Member, event: str) -> WorldError:
+    async def _startup_error(self, member: Member, event: str) -> InfrastructureError:
         message = await member.describe(event)
         hints = await self._network.unreachable_service_hints(member.host)
-        return WorldError("\n".join([message, *hints]))
+        return InfrastructureError("\n".join([message, *hints]))
 
 
 async def poll_role(
@@ -132,7 +132,9 @@ async def poll_role(
         if role is not None:
             is_sure = role == previous or not (has_terms and role.name == "leader" and role.epoch)
             roles.take(member.name, role, is_sure=is_sure, is_term=has_terms)
-        with contextlib.suppress(WorldError):  # The machine is busy. The next poll retries.
+        with contextlib.suppress(
+            InfrastructureError
+        ):  # The machine is busy. The next poll retries.
             await network.route_new_ports(member)
         await asyncio.sleep(interval_s if is_sure else ROLE_INTERVAL_S)
 
@@ -142,7 +144,7 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             return "" if await check else "it says so itself"
-    except WorldError as error:
+    except InfrastructureError as error:
         return str(error)
     except Exception as error:
         first_line = str(error).splitlines()[:1]

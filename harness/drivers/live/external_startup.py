@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Collection, Mapping
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import Database
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live import host_files
@@ -42,7 +42,7 @@ class StartupSequence:
         """Return once all nodes are ready and all jobs and setup tasks have succeeded.
 
         Raises:
-            WorldError: If one of them fails or times out.
+            InfrastructureError: If one of them fails or times out.
         """
         for stage in self._database.stages():
             members = [nodes[name] for name in stage if name in nodes]
@@ -64,7 +64,9 @@ class StartupSequence:
                 for member in members:
                     tasks.create_task(self._probe.wait_until_ready(member))
         except ExceptionGroup as group:  # Before Python 3.11.4, `except*` wraps what it raises.
-            expected = (error for error in group.exceptions if isinstance(error, WorldError))
+            expected = (
+                error for error in group.exceptions if isinstance(error, InfrastructureError)
+            )
             raise next(expected, group) from None
 
     async def _run_job(self, job: Member) -> None:
@@ -81,7 +83,7 @@ class StartupSequence:
             failure = f"ended with code {code}"
         if failure:
             lines = await job.host.call(host_files.tail, job.log)
-            raise WorldError(f"{job.name} {failure}; last lines of {job.log}: {lines}")
+            raise InfrastructureError(f"{job.name} {failure}; last lines of {job.log}: {lines}")
 
     async def _run_setup_task(self, name: str) -> None:
         """Retry a setup task until it succeeds or times out."""
@@ -90,8 +92,8 @@ class StartupSequence:
             try:
                 await self._database.do(name, self._network.routes[CLIENTS])
                 return
-            except WorldError as error:
+            except InfrastructureError as error:
                 if time.monotonic() > deadline:
                     message = f"{name} could not be done in {self._database.wait:g} s"
-                    raise WorldError(f"{message}: {error}") from None
+                    raise InfrastructureError(f"{message}: {error}") from None
             await asyncio.sleep(SETUP_RETRY_DELAY_S)

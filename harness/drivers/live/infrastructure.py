@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.contracts.nemesis import CUT, DEEDS, LOSS
@@ -61,7 +61,7 @@ async def select_fabric(
     `secret` authenticates the run's connections. `failed` completes when the fabric breaks.
 
     Raises:
-        WorldError: If the fabric that the plan needs is not available.
+        InfrastructureError: If the fabric that the plan needs is not available.
     """
     if hosts.kind == SimulatedHosts.kind:
         return SimulatedFabric()
@@ -88,5 +88,7 @@ async def select_fabric(
         if options.fabric == NFT or database:
             if isinstance(hosts, LocalHosts) and hosts.why:
                 reason = f"nodes cannot have networks of their own: {hosts.why}"
-            raise WorldError(f"hosts: {hosts.kind}: links cannot be disturbed here: {reason}")
+            raise InfrastructureError(
+                f"hosts: {hosts.kind}: links cannot be disturbed here: {reason}"
+            )
     return Proxied(names, hosts, options.base_port, str(setup.seed), secret, failed)

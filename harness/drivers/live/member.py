@@ -7,7 +7,7 @@ import signal
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host, Pipe, Running, Task
 from weaklink.harness.history import assertions
@@ -45,7 +45,7 @@ class Member:
         """Start the node's next incarnation.
 
         Raises:
-            WorldError: If the host cannot start the process.
+            InfrastructureError: If the host cannot start the process.
         """
         self.incarnation += 1
         self.killed = self.paused = self.out_of_space = self.write_rejected = False
@@ -60,11 +60,11 @@ class Member:
         """Send a request to the node, and return the value that is passed to `resolve_request`.
 
         Raises:
-            WorldError: If the node is down, or exits before it responds.
+            InfrastructureError: If the node is down, or exits before it responds.
             TimeoutError: If the node does not respond in time.
         """
         if self.running is None:
-            raise WorldError(await self.describe("ended by itself"))
+            raise InfrastructureError(await self.describe("ended by itself"))
         response = self._response = asyncio.get_running_loop().create_future()
         send()
         try:
@@ -78,7 +78,7 @@ class Member:
         if self._response is not None and not self._response.done():
             self._response.set_result(response)
 
-    def fail_request(self, error: WorldError) -> bool:
+    def fail_request(self, error: InfrastructureError) -> bool:
         """Fail the pending request, and return whether there was one."""
         if self._response is None or self._response.done():
             return False
@@ -89,7 +89,7 @@ class Member:
         """Return a message that reports `event` together with the last lines of the node's log."""
         try:
             lines = await self.host.call(host_files.tail, self.log)
-        except WorldError as error:
+        except InfrastructureError as error:
             lines = f"({error})"
         return f"node {self.name} {event}; last lines of {self.log}: {lines}"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
 
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import apt, pip
 from weaklink.harness.contracts.external_system import Database
 from weaklink.harness.drivers.live.hosts import probe
@@ -14,11 +14,11 @@ from weaklink.harness.history.node_state import NodeId
 
 
 def check_client_libraries(services: Iterable[Database]) -> None:
-    """Raise WorldError if the Python client library of a service is not installed."""
+    """Raise InfrastructureError if the Python client library of a service is not installed."""
     for service in services:
         if service.library is not None and find_spec(service.library.module) is None:
             message = f"system {service.name!r} needs the Python library {service.library.module}"
-            raise WorldError(f"{message}: {pip(service.library.package)}")
+            raise InfrastructureError(f"{message}: {pip(service.library.package)}")
 
 
 async def check_programs(
@@ -29,7 +29,7 @@ async def check_programs(
     With `with_tools`, also check for the backup tools.
 
     Raises:
-        WorldError: It names what is missing, the host, and the package to install.
+        InfrastructureError: It names what is missing, the host, and the package to install.
     """
     requirements = dict.fromkeys(
         (hosts.of[node], service.name, requirement)
@@ -42,4 +42,4 @@ async def check_programs(
             message = f"system {service_name!r} needs the {kind} {requirement.what}"
             hint = f": {pip(requirement.pypi)}" if requirement.pypi else ""
             hint = f": {apt(requirement.package)}" if requirement.package else hint
-            raise WorldError(f"{host.name}: {message}{hint}")
+            raise InfrastructureError(f"{host.name}: {message}{hint}")

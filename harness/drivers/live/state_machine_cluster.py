@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import AN_HOUR, Nanos
-from weaklink.harness.base.errors import PortTaken, WorldError
+from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import FULL, ClockFault, Outcome, Role, moves_clocks
 from weaklink.harness.drivers.live import control_channel, host_files, node_faults
@@ -145,7 +145,7 @@ class StateMachineLauncher:
 
 
 async def _request(member: Member, request: Any, timeout_s: float) -> Any:
-    """Send a control message to a node and return its response, or raise WorldError."""
+    """Send a control message to a node and return its response, or raise InfrastructureError."""
 
     def send() -> None:
         assert member.running is not None
@@ -155,7 +155,9 @@ async def _request(member: Member, request: Any, timeout_s: float) -> Any:
         response = await member.request(send, timeout_s)
     except TimeoutError:
         state = "done with its dump" if isinstance(request, control_channel.AskDump) else "ready"
-        raise WorldError(await member.describe(f"not {state} in {timeout_s:.0f} s")) from None
+        raise InfrastructureError(
+            await member.describe(f"not {state} in {timeout_s:.0f} s")
+        ) from None
     if isinstance(response, control_channel.Failed):
-        raise (PortTaken if response.is_taken else WorldError)(response.why)
+        raise (PortTaken if response.is_taken else InfrastructureError)(response.why)
     return response

@@ -184,7 +184,7 @@ class StdioCluster(Cluster):
             f"{shortened(line.decode(errors='replace'))!r}. Standard output is for messages, "
             "standard error for everything else"
         )
-        if not member.fail_request(WorldError(text)) and member.name not in self._accused:
+        if not member.fail_request(InfrastructureError(text)) and member.name not in self._accused:
             self.unhealthy.append(text)
         self._accused.add(member.name)
 
@@ -247,7 +247,7 @@ class StdioLauncher:
             stdin.close()
 
     async def _handshake(self, member: Member, requests: Sequence[Body]) -> None:
-        """Send requests one at a time. Raise WorldError unless each gets a positive reply."""
+        """Send requests one at a time. Raise InfrastructureError if one fails."""
         for msg_id, body in enumerate(requests, 1):
             line = json.encode(Envelope(HARNESS, member.name, {**body, "msg_id": msg_id}))
             kind = repr(body["type"])
@@ -256,9 +256,11 @@ class StdioLauncher:
                 reply: Body = await member.request(send, READY_TIMEOUT_S)
             except TimeoutError:
                 event = f"did not answer {kind} in {READY_TIMEOUT_S:.0f} s"
-                raise WorldError(await member.describe(event)) from None
+                raise InfrastructureError(await member.describe(event)) from None
             if reply.get("type") == "error":
-                raise WorldError(await member.describe(f"answered {kind} with an error: {reply}"))
+                raise InfrastructureError(
+                    await member.describe(f"answered {kind} with an error: {reply}")
+                )
 
 
 class Line:

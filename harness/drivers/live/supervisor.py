@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts.host import GONE, RUNNING, STOPPED, Running
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.faults.injection import Roles
@@ -31,7 +31,7 @@ class Launcher(Protocol):
         ...
 
     async def launch(self, member: Member) -> Running:
-        """Start the node's process, or raise WorldError."""
+        """Start the node's process, or raise InfrastructureError."""
         ...
 
     async def ran_out_of_space(self, member: Member, exit_code: int) -> bool:
@@ -43,11 +43,11 @@ class HandshakeLauncher(Launcher, Protocol):
     """A launcher of nodes that start in two phases, so that all can begin at the same time."""
 
     async def configure(self, member: Member) -> None:
-        """Send a new process its identity, or raise WorldError."""
+        """Send a new process its identity, or raise InfrastructureError."""
         ...
 
     async def activate(self, member: Member, origin: Nanos) -> None:
-        """Let a configured node begin its work, or raise WorldError.
+        """Let a configured node begin its work, or raise InfrastructureError.
 
         `origin` is the controller's monotonic clock at the start of the run.
         """
@@ -64,7 +64,7 @@ class Supervisor:
     """
 
     def __init__(
-        self, roles: Roles, on_exit: Callable[[Member, WorldError | None], Awaitable[None]]
+        self, roles: Roles, on_exit: Callable[[Member, InfrastructureError | None], Awaitable[None]]
     ) -> None:
         self._roles = roles
         self._on_exit = on_exit
@@ -72,20 +72,20 @@ class Supervisor:
         self._closed = False
 
     async def spawn(self, member: Member, launcher: Launcher) -> None:
-        """Start a node's process and monitor it, or raise WorldError."""
+        """Start a node's process and monitor it, or raise InfrastructureError."""
         if self._closed:
-            raise WorldError("the run is over")
+            raise InfrastructureError("the run is over")
         if not member.incarnation:
             await launcher.reset(member)
         self.run_in_background(self._monitor(member, await launcher.launch(member), launcher))
 
     async def restart(self, member: Member, launcher: HandshakeLauncher, origin: Nanos) -> None:
-        """Spawn, configure and activate a node. On WorldError, no process is left running."""
+        """Spawn, configure and activate a node. If that fails, no process is left running."""
         try:
             await self.spawn(member, launcher)
             await launcher.configure(member)
             await launcher.activate(member, origin)
-        except WorldError:
+        except InfrastructureError:
             if member.running is not None:
                 await self.reap(member)
             raise
@@ -147,7 +147,7 @@ class Supervisor:
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"
-        error = WorldError(await member.describe(f"ended by itself ({status})"))
+        error = InfrastructureError(await member.describe(f"ended by itself ({status})"))
         is_accounted_for = member.fail_request(error) or member.out_of_space
         await self._on_exit(member, None if is_accounted_for else error)
 
@@ -178,5 +178,5 @@ class AutoRestarter:
         await asyncio.sleep(RESTART_DELAY_S)
         if member.incarnation == incarnation and not (member.killed or member.running):
             # If the node exits again, the supervisor reports that, which schedules a new attempt.
-            with contextlib.suppress(WorldError):
+            with contextlib.suppress(InfrastructureError):
                 await self._start(member.name)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.process_sim.host import Process, Surroundings
 from weaklink.harness.drivers.process_sim.network import AT_HOME
 from weaklink.harness.drivers.process_sim.scheduler import Schedule
@@ -66,15 +66,15 @@ class GuestRequests:
             termios.tcsetattr(0, termios.TCSADRAIN, self._terminal_modes)
 
     def reject_real_socket(self, process: Process, program: str = "") -> NoReturn:
-        """Raise WorldError because a child `program`, or else C code, has opened a real socket."""
+        """Raise an error because a child `program`, or else C code, has opened a real socket."""
         if program:
             message = f"{process.name} has started {program}, which opened a socket"
-            raise WorldError(f"{message}: {ONLY_PYTHON}")
+            raise InfrastructureError(f"{message}: {ONLY_PYTHON}")
         location, imported = process.place(), self._native_libraries.get(process.name, {})
         suspects = [name for name in imported if f"/{name}/" in location] or [*imported]
         alternatives = " or ".join(filter(None, map(imported.get, suspects)))
         libraries = f" of {' or '.join(suspects)}" if suspects else ""
-        raise WorldError(
+        raise InfrastructureError(
             f"{process.name} used a socket in C code{libraries}"
             f"{f' in {location}' if location else ''}, which cannot be simulated. "
             f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)"

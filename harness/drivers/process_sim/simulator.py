@@ -81,7 +81,7 @@ class World:
         self.floor = self.lacks = ""
         try:
             self.floor = str(built(LIBC_SHIM, shared=True))
-        except WorldError as error:
+        except InfrastructureError as error:
             self.lacks = str(error)
             self.notes[f"{PARTLY}: {error}"] = None
         compileall.compile_dir(INSIDE, quiet=2)  # Otherwise the first process differs from others.
@@ -102,10 +102,12 @@ class World:
         heapq.heappush(self._queue, (when, self._event_count, do, args))
 
     def run(self) -> None:
-        """Process events until `is_over` is set. Raise WorldError if no event is left."""
+        """Process events until `is_over` is set. Raise InfrastructureError if no event is left."""
         while not self.is_over:
             if not self._queue:
-                raise WorldError("everybody in the simulated world waits for somebody else")
+                raise InfrastructureError(
+                    "everybody in the simulated world waits for somebody else"
+                )
             when, _, callback, args = heapq.heappop(self._queue)
             self.now = max(self.now, when)
             callback(*args)
@@ -171,11 +173,11 @@ class World:
         """Start a program on a host.
 
         Raises:
-            WorldError: If the program cannot be started or simulated. The default `kind`
+            InfrastructureError: If the program cannot be started or simulated. The default `kind`
                 requires a Python program.
         """
         if kind is Process and (flags := ISOLATING_FLAGS.search(" ".join(command))):
-            raise WorldError(f"{name or host} is started with {flags[1]}: {ONLY_PYTHON}")
+            raise InfrastructureError(f"{name or host} is started with {flags[1]}: {ONLY_PYTHON}")
         process = self._create(self.hosts[host], 0, name or host, kind)
         temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
@@ -185,7 +187,9 @@ class World:
             process.launch(command, environment, folder, log, self.floor)
         except OSError as error:
             del self.processes[process.number]
-            raise WorldError(f"{process.name}: {error.strerror}: {error.filename}") from None
+            raise InfrastructureError(
+                f"{process.name}: {error.strerror}: {error.filename}"
+            ) from None
         self._connecting.append(process)
         self._accept_connections()
         return process
@@ -327,13 +331,13 @@ class World:
             self._connecting.append(process)
 
 
-def _not_python_error(process: Process, *, timed_out: bool) -> WorldError:
+def _not_python_error(process: Process, *, timed_out: bool) -> InfrastructureError:
     if timed_out:
         event = f"has not begun any Python in {PATIENCE:g} s"
     elif process.code == seccomp.ENDED:
         event = "opened a socket before any Python began"
     else:
         event = f"ended with code {process.code} before any Python began"
-    return WorldError(
+    return InfrastructureError(
         f"{process.name} {event}: {ONLY_PYTHON}; last lines of its log: {process.tail()}"
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import AN_HOUR, MS, Nanos
-from weaklink.harness.base.errors import WorldError
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import (
@@ -98,7 +98,7 @@ class SimCluster:
         node = self.nodes[name]
         try:
             stored = node.disk.load()
-        except WorldError as error:
+        except InfrastructureError as error:
             self._journal.record(name, "refuses to start:", {"why": error})
             return Outcome(False, f"{name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1
