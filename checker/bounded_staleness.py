@@ -69,7 +69,7 @@ from weaklink.checker.models.kv import Kv
 from weaklink.checker.models.register import CasRegister
 from weaklink.harness.analysis.fault_intervals import background
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import UNKNOWN, Anomaly, Budget, Result
+from weaklink.harness.contracts.checker import Anomaly, Budget, Result, Verdict
 from weaklink.harness.history.formatting import several
 from weaklink.harness.history.history import History
 
@@ -112,7 +112,7 @@ class BoundedStaleness:
             encoded = encode(history, Kv(), "key")
             stretched = encode(history, Kv(), "key", early)
         except Unfit as error:
-            return Result(UNKNOWN, str(error))
+            return Result(Verdict.UNKNOWN, str(error))
         each = zip(encoded.keys, encoded.tasks, stretched.tasks, strict=True)
         keys = [_Key(history, self._bounds, *one) for one in each]
         found: dict[int, Explain | None] = {}

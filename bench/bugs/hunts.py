@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.fuzz import drawn
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner.run import run_plan
@@ -175,7 +175,7 @@ def _judged(trial: Trial, outcome: RunResult) -> Trial:
     wrong = [
         (name, judgement)
         for name, judgement in outcome.results.items()
-        if judgement.verdict == INVALID and judgement.expected != INVALID
+        if judgement.verdict == Verdict.INVALID and judgement.expected != Verdict.INVALID
     ]
     name, cause = "", ""
     if wrong:  # a broken invariant ends the run: what others say of its end follows from that
@@ -184,7 +184,9 @@ def _judged(trial: Trial, outcome: RunResult) -> Trial:
         is_ours = " in weaklink.bugs." in cause
         assert not is_ours, f"a mistake in what is planted, and no catch: {cause}"
     ok = outcome.results["stats"].data.get("ok", 0) if "stats" in outcome.results else 0
-    unknown = any(f.verdict not in (VALID, INVALID) for f in outcome.results.values())
+    unknown = any(
+        f.verdict not in (Verdict.VALID, Verdict.INVALID) for f in outcome.results.values()
+    )
     return replace(trial, accused_by=name, cause=cause, unknown=unknown, ok=ok)
 
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from weaklink.checker.transactions.isolation_levels import LEVELS, implied
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.runner.run import run_plan
 
@@ -108,10 +108,14 @@ def _judged(case: Case, nemesis: Sequence[Named], seed: int, seconds: int) -> Ma
 
 def _strongest(case: Case, found: Sequence[Mapping[str, Any]]) -> str:
     """The strongest level that held in every run; in bold where what was asked for did not."""
-    held = [one for one in LEVELS if all(data["models"].get(one.name) == VALID for data in found)]
+    held = [
+        one
+        for one in LEVELS
+        if all(data["models"].get(one.name) == Verdict.VALID for data in found)
+    ]
     below = {weaker for one in held for weaker in implied(one)[1:]}
     strongest = next((one.name for one in held if one not in below), "none")
-    is_broken = any(data["models"].get(case.asked) == INVALID for data in found)
+    is_broken = any(data["models"].get(case.asked) == Verdict.INVALID for data in found)
     return f"**{strongest}**" if is_broken else strongest
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import INVALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.node_state import NodeId
 from weaklink.papers.lab import (
     COUNT,
@@ -169,7 +169,7 @@ def _manager(lab: Lab) -> Measurement:
         f"partitions, of managers too; {len(chains)} epochs followed in one such run, "
         f"{max(map(len, chains.values()))} chain an epoch",
         how=SIMULATION,
-        holds=all_say(brains, "linearizable", INVALID)
+        holds=all_say(brains, "linearizable", Verdict.INVALID)
         and split[0] > 0
         and split[1] == 0
         and all_say(runs, "linearizable")

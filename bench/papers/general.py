@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import median
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.checker import INVALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.papers import plot
 from weaklink.papers.lab import LECTURE, SIMULATION, Claim, Lab, Measurement, Run, all_say, count
 
@@ -24,7 +24,7 @@ COLOURS = (plot.RED, plot.ORANGE, plot.BLUE, plot.GREEN)
 def _linearizable(lab: Lab) -> Measurement:
     runs = [r for plan in ("craq-partition", "raft-partition") for r in lab.runs(plan, seeds=SEEDS)]
     behind = lab.runs("zookeeper-stale-reads", seeds=SEEDS)
-    accused = sum(run.verdict("linearizable") == INVALID for run in behind)
+    accused = sum(run.verdict("linearizable") == Verdict.INVALID for run in behind)
     valid = sum(run.verdict("linearizable") == "valid" for run in runs)
     return Measurement(
         paper="one order of all operations, matching real time, where every read sees the latest "
@@ -33,7 +33,7 @@ def _linearizable(lab: Lab) -> Measurement:
         f"runs ({count(runs):,} operations); ZooKeeper's plain reads behind a partition: there is "
         f"none in {accused} of {len(behind)}",
         how=SIMULATION,
-        holds=all_say(runs, "linearizable") and all_say(behind, "linearizable", INVALID),
+        holds=all_say(runs, "linearizable") and all_say(behind, "linearizable", Verdict.INVALID),
         note="What is claimed is a definition; shown is that two systems meet it and one, which "
         "does not promise it, does not. The first anomaly: "
         f"{behind[0].judged['linearizable'].cause}.",

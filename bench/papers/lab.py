@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import Ending
 from weaklink.harness.contracts.system import System
 from weaklink.harness.generator.interpreter import Interpreter
@@ -58,7 +58,9 @@ class Run(Struct, frozen=True):
         """The invariant that was broken, "" for none."""
         judgement = self.judged.get("invariants")
         return (
-            "" if judgement is None or judgement.verdict == VALID else judgement.cause or "broken"
+            ""
+            if judgement is None or judgement.verdict == Verdict.VALID
+            else judgement.cause or "broken"
         )
 
     def ok(self, *fs: str, since: Nanos = 0, until: Nanos | None = None) -> list[Call]:
@@ -135,9 +137,9 @@ def _at(node: NodeId, op: Op) -> Op:
 
 
 def _invariants(ending: Ending) -> Judged:
-    verdict = VALID if ending.violation is None else INVALID
+    verdict = Verdict.VALID if ending.violation is None else Verdict.INVALID
     checked = {"checked": ending.figures.get("invariants_checked", 0)}
-    return Judged(verdict, VALID, ending.violation, checked)
+    return Judged(verdict, Verdict.VALID, ending.violation, checked)
 
 
 # How a figure was obtained
@@ -236,7 +238,7 @@ def stale(run: Run) -> list[Call]:
     return stale_reads
 
 
-def all_say(runs: Sequence[Run], checker: str, verdict: str = VALID) -> bool:
+def all_say(runs: Sequence[Run], checker: str, verdict: str = Verdict.VALID) -> bool:
     """Whether this checker has this verdict on each, and no invariant was broken."""
     return all(run.verdict(checker) == verdict and not run.violated for run in runs)
 
@@ -273,7 +275,9 @@ def first_caught(lab: Lab, plan: str, planted: str, checker: str, most: int = 40
     """The first seed with which this checker accuses a planted bug; 0 if none of `most` does."""
     with_bug = lab.plan(plan, planted)
     seeds = range(1, most + 1)
-    return next((s for s in seeds if lab.run(with_bug, seed=s).verdict(checker) == INVALID), 0)
+    return next(
+        (s for s in seeds if lab.run(with_bug, seed=s).verdict(checker) == Verdict.INVALID), 0
+    )
 
 
 def listed(numbers: Iterable[object]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.checker import INVALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.papers.lab import (
     COUNT,
     LECTURE,
@@ -96,7 +96,7 @@ def _sync(lab: Lab) -> Measurement:
         how=COUNT,
         holds=old[0] > 0
         and old[1] == old[2] == 0
-        and all_say(plain, "linearizable", INVALID)
+        and all_say(plain, "linearizable", Verdict.INVALID)
         and all_say([*synced, *stormy], "linearizable")
         and price[1] > price[0],
         note="The same plan and the same fault with and without sync: one of three servers is cut "
@@ -116,7 +116,7 @@ def _ready(lab: Lab) -> Measurement:
         ours=f"with the watch 0 of {total(whole, 'config', 'reads'):,} reads were a mix of two "
         f"configurations; without it {mixed} of {total(blind, 'config', 'reads'):,}",
         how=SIMULATION,
-        holds=all_say(whole, "config") and all_say(blind, "config", INVALID) and mixed > 0,
+        holds=all_say(whole, "config") and all_say(blind, "config", Verdict.INVALID) and mixed > 0,
         note="Five parts, changed again and again by one writer with all requests outstanding at "
         "once, while servers are cut off, killed and paused.",
     )
@@ -164,7 +164,7 @@ def _herd(lab: Lab) -> Measurement:
         how=COUNT,
         holds=(simple, counter, queued) == (1365, 930, 177)
         and seen > 0
-        and all_say(torn, "atomicity", INVALID)
+        and all_say(torn, "atomicity", Verdict.INVALID)
         and all_say(mended, "atomicity"),
         note="The row lock-counts has larger n, docs/why/herd.md each term. Holders die half-way "
         "through three writes in one of seven turns.",

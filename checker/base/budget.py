@@ -17,7 +17,7 @@ from mmap import PAGESIZE
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, show
-from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 
 DEFAULT_TIME_LIMIT: Nanos = 60 * SECOND
 DEFAULT_MEMORY_LIMIT = 2 << 30  # bytes
@@ -117,7 +117,7 @@ def advised(result: Result, time: str, memory: str) -> Result:
     >>> advised(Result("unknown", "memory limit of 1 GB: not decided"), "wait", "buy more").cause
     'memory limit of 1 GB: not decided. To allow more memory, buy more'
     """
-    hit = _LIMIT.search(result.cause or "") if result.verdict == UNKNOWN else None
+    hit = _LIMIT.search(result.cause or "") if result.verdict == Verdict.UNKNOWN else None
     if hit is None:
         return result
     how = time if hit[1] == "time" else memory

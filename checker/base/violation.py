@@ -22,7 +22,7 @@ from weaklink.harness.analysis.fault_intervals import (
     fault_words,
 )
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Edge, Result
+from weaklink.harness.contracts.checker import Anomaly, Edge, Result, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
@@ -86,13 +86,15 @@ def result_of(
     `headline`, unless they are given.
     """
     if not violations:
-        return Result(UNKNOWN if lacks else VALID, lacks, data)
+        return Result(Verdict.UNKNOWN if lacks else Verdict.VALID, lacks, data)
     drawn: tuple[Anomaly, ...] = ()
     if history is not None and (shown := [one for one in violations if one.at]):
         faults = background(history)
         drawn = tuple(anomaly(history, one, faults) for one in shown)
     first = violations[0]
-    return Result(INVALID, cause or first.words, data, drawn, headline or first.rule.headline)
+    return Result(
+        Verdict.INVALID, cause or first.words, data, drawn, headline or first.rule.headline
+    )
 
 
 def counted(
@@ -116,7 +118,7 @@ def counted(
 def of_wrong_keys(anomalies: Sequence[Anomaly], count: int, data: dict[str, Any]) -> Result:
     """An invalid result with the anomalies of the first of so many keys that are wrong."""
     headline = anomalies[0].headline + of_keys(anomalies[0].key, count)
-    result = Result(INVALID, None, data, tuple(anomalies), headline)
+    result = Result(Verdict.INVALID, None, data, tuple(anomalies), headline)
     return with_others(result, count - 1, "key", "keys")
 
 

@@ -11,7 +11,7 @@ from itertools import islice
 from weaklink.checker.etcd.model import Change, Effect, Store, hashed
 from weaklink.checker.etcd.responses import ResponseChecker
 from weaklink.checker.etcd.revision_order import NEVER, Timeline
-from weaklink.checker.etcd.violation import Finding, change
+from weaklink.checker.etcd.violation import Discrepancy, change
 from weaklink.checker.etcd.watch import EVERYTHING, Told
 from weaklink.harness.history.formats.etcd import (
     DELETE,
@@ -110,7 +110,7 @@ class GapFiller:
             and any(self._fits(2, number) for number in self._candidates(2))
         )
 
-    def backtrack(self, finding: Finding) -> bool:
+    def backtrack(self, finding: Discrepancy) -> bool:
         """Refill the last gap before a finding. Return False if no alternative is left."""
         # A compaction or a lost write is not wrong at one revision: any gap may be to blame.
         before = NEVER if finding.promise in ("compaction", "durable") else finding.revision
@@ -127,7 +127,7 @@ class GapFiller:
     def _request(self, number: int) -> Request:
         return self._timeline.unanswered.get(number) or self._report.operation(number).input.request
 
-    def fill(self, revision: int) -> Finding | None:
+    def fill(self, revision: int) -> Discrepancy | None:
         """Apply a request that creates the gap `revision`. Return a finding if none can."""
         if revision not in self.creators:
             candidates = self._candidates(revision)
@@ -222,7 +222,7 @@ class GapFiller:
             )
         )
 
-    def _explain_unfillable(self, revision: int) -> Finding | None:
+    def _explain_unfillable(self, revision: int) -> Discrepancy | None:
         """Return the finding that no request can have created a revision.
 
         If a request explains a part of what the watches saw, the watch is at fault instead. That
@@ -250,7 +250,9 @@ class GapFiller:
                 later = [(0, timeline.newest[1])]
             shown, watch = ([min(later)[1]], None) if later else ([], self._watches.newest[1])
         key = min((key for key, _ in seen), default=None)
-        return Finding("revision", revision, what, (*shown[:1],), key, is_sure=is_sure, watch=watch)
+        return Discrepancy(
+            "revision", revision, what, (*shown[:1],), key, is_sure=is_sure, watch=watch
+        )
 
 
 def _effects(request: Txn | Revoke) -> set[tuple[Effect, int]]:

@@ -19,11 +19,11 @@ from weaklink.checker.etcd.gaps import GapFiller
 from weaklink.checker.etcd.model import Store
 from weaklink.checker.etcd.responses import ResponseChecker
 from weaklink.checker.etcd.revision_order import NEVER, Timeline
-from weaklink.checker.etcd.violation import HEADLINES, Finding, told
+from weaklink.checker.etcd.violation import HEADLINES, Discrepancy, told
 from weaklink.checker.etcd.watch import Told
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.formats.etcd import (
     PUT,
     Report,
@@ -46,8 +46,8 @@ class Etcd:
         try:
             result = judge(of_history(history), budget)
         except UserError as error:
-            return Result(UNKNOWN, str(error))
-        if result.verdict != INVALID:
+            return Result(Verdict.UNKNOWN, str(error))
+        if result.verdict != Verdict.INVALID:
             return result
         cause = "; ".join([str(result.cause), *places(result.data["broken"][0])])
         return replace(result, cause=cause)
@@ -92,10 +92,10 @@ class _Findings:
     """The sure findings: the earliest for each guarantee, and their number."""
 
     def __init__(self) -> None:
-        self.first: dict[str, Finding] = {}
+        self.first: dict[str, Discrepancy] = {}
         self.counts: Counter[str] = Counter()
 
-    def add(self, findings: Iterable[Finding]) -> None:
+    def add(self, findings: Iterable[Discrepancy]) -> None:
         for finding in findings:
             if finding.revision < self.first.setdefault(finding.promise, finding).revision:
                 self.first[finding.promise] = finding
@@ -168,7 +168,7 @@ class _Replay:
 
     def run(self) -> None:
         """Try one assignment of the gaps after another, until one fits or a finding is sure."""
-        furthest: Finding | None = None
+        furthest: Discrepancy | None = None
         self._check_reads(1)
         while True:
             unsure = self._advance()
@@ -187,7 +187,7 @@ class _Replay:
                 self._findings.add([furthest])
                 return
 
-    def _advance(self) -> Finding | None:
+    def _advance(self) -> Discrepancy | None:
         """Replay up to the last revision or the first finding. Return that if it is not sure."""
         for revision in range(self._store.revision + 1, self._last_revision + 1):
             self._tick()
@@ -208,7 +208,7 @@ class _Replay:
                 return unsure
         return None
 
-    def _check_timing(self) -> Iterator[Finding]:
+    def _check_timing(self) -> Iterator[Discrepancy]:
         """Yield violations of real-time order, given the current assignment of the gaps."""
         timeline = self._timeline
         earliest = timeline.earliest(self._gaps.creators)
@@ -219,9 +219,9 @@ class _Replay:
                 moment = 2 * revision if revision else 2 * self._last_revision + 1
                 if timeline.returned[number] < earliest[moment]:
                     what = "a write was persisted, but no revision can be its own"
-                    yield Finding("durable", self._last_revision, what, (number,))
+                    yield Discrepancy("durable", self._last_revision, what, (number,))
 
-    def _check_reads(self, revision: int) -> Finding | None:
+    def _check_reads(self, revision: int) -> Discrepancy | None:
         """Check all operations that observed `revision`. Return a finding that is not sure."""
         timeline = self._timeline
         numbers = timeline.readers.get(revision, [])
@@ -237,7 +237,7 @@ class _Replay:
                     return finding
         return None
 
-    def _add_if_sure(self, finding: Finding) -> bool:
+    def _add_if_sure(self, finding: Discrepancy) -> bool:
         is_sure = finding.is_sure
         if is_sure is None:
             is_sure = finding.revision < self._gaps.first_ambiguous

@@ -7,7 +7,7 @@ from itertools import zip_longest
 
 from weaklink.checker.etcd.model import Store, agrees
 from weaklink.checker.etcd.revision_order import Timeline
-from weaklink.checker.etcd.violation import Finding, change, held, quoted
+from weaklink.checker.etcd.violation import Discrepancy, change, held, quoted
 from weaklink.harness.history.formats.etcd import (
     PUT,
     Done,
@@ -36,7 +36,7 @@ class ResponseChecker:
         self._store = store
         self._assigned = assigned
 
-    def replay(self, number: int, revision: int) -> Finding | None:
+    def replay(self, number: int, revision: int) -> Discrepancy | None:
         """Apply an operation that was answered at `revision`, and return any mismatch."""
         op, store = self._report.operation(number), self._store
         request, out = op.input.request, op.output
@@ -55,17 +55,19 @@ class ResponseChecker:
                 message = f"a key was put with lease {lease}, which "
                 message += "had been revoked" if ended else "had not been granted"
                 is_sure = not any(other in self._timeline.unanswered for other in ended)
-                return Finding("lease", revision, message, (number, *ended), is_sure=is_sure)
+                return Discrepancy("lease", revision, message, (number, *ended), is_sure=is_sure)
         if store.revision == revision:
             return None
         key, value = store.log[-1][0].effect
         promise = "lease" if isinstance(request, Revoke) else "revision"
         message = f"a request that was answered at revision {revision} did not change the store"
-        return Finding(promise, revision, message, (number,), key, change(key, value), "no change")
+        return Discrepancy(
+            promise, revision, message, (number,), key, change(key, value), "no change"
+        )
 
     def _compare_txn(
         self, number: int, revision: int, txn: Txn, expected: Done, actual: Done
-    ) -> Finding | None:
+    ) -> Discrepancy | None:
         if expected == actual:
             return None
         results = expected.results or (), actual.results or ()
@@ -84,11 +86,11 @@ class ResponseChecker:
                 self._compare_range("transaction", number, revision, *pair) for pair in pairs
             )
             return next(filter(None, findings), None)
-        return Finding("transaction", revision, message, (number,), key, texts[0], texts[1])
+        return Discrepancy("transaction", revision, message, (number,), key, texts[0], texts[1])
 
     def _compare_range(
         self, promise: str, number: int, revision: int, expected: Found, actual: Found | None
-    ) -> Finding | None:
+    ) -> Discrepancy | None:
         """Compare the response to a range request or transaction step with the model's."""
         if expected == actual:
             return None
@@ -105,14 +107,14 @@ class ResponseChecker:
                     is_sure = not agrees(want, KeyValue(key, seen.value, seen.mod_revision)) or None
                 ops = (number,) if writer in (None, number) else (number, writer)
                 message = f"key {quoted(key)} was read wrongly at revision {revision}"
-                return Finding(
+                return Discrepancy(
                     promise, revision, message, ops, key, held(want), held(seen), is_sure
                 )
         for name in ("count", "deleted"):
             texts = [str(getattr(found, name)) for found in (expected, actual)]
             if texts[0] != texts[1]:
                 message = f"{name.title()} is wrong in an answer at revision {revision}"
-                return Finding(promise, revision, message, (number,), None, texts[0], texts[1])
+                return Discrepancy(promise, revision, message, (number,), None, texts[0], texts[1])
         return None
 
     def missing_lease(self, request: Request, revision: int) -> tuple[int, list[int]] | None:

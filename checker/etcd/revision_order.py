@@ -15,7 +15,7 @@ from itertools import accumulate
 
 import numpy as np
 
-from weaklink.checker.etcd.violation import Finding
+from weaklink.checker.etcd.violation import Discrepancy
 from weaklink.harness.history.formats.etcd import (
     COMPACTED,
     FUTURE,
@@ -54,7 +54,7 @@ class Timeline:
         self.newest: tuple[int, int | None] = (0, None)  # revision, and who says so
         self.forked = NEVER  # the first revision that two writes got
         self.answers = 0
-        self.findings: list[Finding] = []
+        self.findings: list[Discrepancy] = []
         self._served: list[tuple[int, int]] = []  # reads at a revision: it, and their number
         self._compactions: list[tuple[int, int]] = []
         self._refused: list[tuple[int, int]] = []  # the compaction that they need at least
@@ -73,7 +73,7 @@ class Timeline:
         # By when each moment was over: the first return of an operation there or later.
         self.deadline = array("q", np.minimum.accumulate(first[::-1])[::-1].tobytes())
 
-    def out_of_order(self) -> list[Finding]:
+    def out_of_order(self) -> list[Discrepancy]:
         """The first operation that was called after one of a later moment had returned, as often as
         there are such operations."""
         late = [
@@ -91,7 +91,7 @@ class Timeline:
             latest[2 * revision] = self.call[number]
         return array("q", np.maximum.accumulate(latest).tobytes())
 
-    def reach(self, watched: int) -> list[Finding]:
+    def reach(self, watched: int) -> list[Discrepancy]:
         """What is wrong with compactions, whoever made the revisions. A refusal may need an
         unanswered compaction of a revision that nobody saw, nor `watched`: that becomes the
         `newest`."""
@@ -106,7 +106,7 @@ class Timeline:
         self.newest = beyond[enough]
         return []
 
-    def miscompacted(self, earliest: array[int], reached: int) -> Iterator[Finding]:
+    def miscompacted(self, earliest: array[int], reached: int) -> Iterator[Discrepancy]:
         """What is wrong with compactions, if the store did not go beyond revision `reached`.
 
         Each is taken to happen as early as it can: after its own revision, after lower compactions,
@@ -126,13 +126,13 @@ class Timeline:
             if not is_read:
                 if revision == previous[0]:
                     what = f"revision {revision} was compacted twice"
-                    yield Finding("compaction", revision, what, (number, previous[1]))
+                    yield Discrepancy("compaction", revision, what, (number, previous[1]))
                 elif latest > self.returned[number]:
                     what = f"an older revision was served or compacted after compaction {revision}"
-                    yield Finding("compaction", revision, what, (by, number))
+                    yield Discrepancy("compaction", revision, what, (by, number))
                 elif time > self.returned[number]:
                     what = f"revision {revision} was compacted before the store had reached it"
-                    yield Finding("compaction", revision, what, (number,))
+                    yield Discrepancy("compaction", revision, what, (number,))
                 happened.append((revision, max(time, latest)))
                 previous = revision, number
             if time > latest:
@@ -142,7 +142,7 @@ class Timeline:
         for revision, number in self._refused:
             if soonest[bisect_left(happened, (revision, EVER))] > self.returned[number]:
                 what = f"a request was refused before anybody had compacted revision {revision}"
-                yield Finding("compaction", revision, what, (number,))
+                yield Discrepancy("compaction", revision, what, (number,))
 
     def _add(self, number: int, op: Operation) -> None:
         request, out = op.input.request, op.output
@@ -218,7 +218,7 @@ class Timeline:
             self.unsure[revision].append(number)
 
     def _wrong(self, revision: int, what: str, *numbers: int) -> None:
-        self.findings.append(Finding("revision", revision, what, numbers))
+        self.findings.append(Discrepancy("revision", revision, what, numbers))
 
     def _found(self, revision: int) -> int:
         """The moment of operations that found this revision."""
@@ -230,7 +230,7 @@ class Timeline:
         later += [n for n, moment in enumerate(self.moment) if moment > after]
         return next(n for n in later if self.returned[n] == time)
 
-    def _too_old(self, number: int) -> Finding:
+    def _too_old(self, number: int) -> Discrepancy:
         moment = self.moment[number]
         revision, other = moment // 2, self._returned_at(self.deadline[moment + 1], moment)
         op, before = self._report.operation(number), self._report.operation(other)
@@ -240,7 +240,7 @@ class Timeline:
         got = f"revision {revision}"
         if number in self._future:
             got = f"the refusal of {self._future[number]} as a future revision"
-        return Finding(
+        return Discrepancy(
             "linearizable",
             revision,
             f"a request was sent after another had been answered at revision {known}",

@@ -48,7 +48,7 @@ HEADLINES = {
 }
 
 
-class Finding(Struct, frozen=True):
+class Discrepancy(Struct, frozen=True):
     """What the replay finds: a promise that seems broken, first at `revision`. Only one that is
     sure becomes a violation.
 
@@ -74,7 +74,7 @@ class Finding(Struct, frozen=True):
         return Violation(Rule(self.promise, HEADLINES[self.promise]), self.what + compared).named
 
 
-def told(report: Report, finding: Finding, times: int) -> dict[str, object]:
+def told(report: Report, finding: Discrepancy, times: int) -> dict[str, object]:
     """A finding as plain data, with the places in the report's files that show it."""
     places: list[tuple[Place, str | int, str]] = []
     if finding.watch:

@@ -15,7 +15,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from weaklink.checker.etcd.model import Change, Effect, agrees, hashed
-from weaklink.checker.etcd.violation import Finding, change, held, quoted
+from weaklink.checker.etcd.violation import Discrepancy, change, held, quoted
 from weaklink.harness.history.formats.etcd import PUT, Event, Report, Watched
 
 Log = Sequence[tuple[Change, ...]]
@@ -38,7 +38,7 @@ class Told:
         self._sound: list[int] = []  # watches in which `read` found nothing wrong
         self._says_create = False
 
-    def read(self) -> Iterator[Finding]:
+    def read(self) -> Iterator[Discrepancy]:
         """The first promise that each watch breaks by its own responses."""
         for number in range(len(self._report.watches)):
             if finding := self._read(number):
@@ -46,11 +46,11 @@ class Told:
             else:
                 self._sound.append(number)
 
-    def compare(self, log: Log) -> Iterator[Finding]:
+    def compare(self, log: Log) -> Iterator[Discrepancy]:
         """Where each of the other watches first differs from the log, as far as that goes."""
         return filter(None, (self._compare(number, log) for number in self._sound))
 
-    def _read(self, number: int) -> Finding | None:
+    def _read(self, number: int) -> Discrepancy | None:
         asked, responses = self._report.watch(number)
         last = progress = 0  # revisions of the last event, and of the last notification
         keys: set[str] = set()  # of the last revision, in this response
@@ -76,7 +76,7 @@ class Told:
                 if response.revision < max(last, progress):
                     what = f"a progress notification for revision {response.revision} came after "
                     what += f"an event of {last}" if last > progress else f"one for {progress}"
-                    return Finding("bookmarkable", response.revision, what, watch=(number, nth))
+                    return Discrepancy("bookmarkable", response.revision, what, watch=(number, nth))
                 progress = response.revision
             if last > newest[0] or progress > newest[0]:
                 newest = (last if last > progress else progress), (number, nth)
@@ -88,7 +88,7 @@ class Told:
 
     def _misplaced(
         self, number: int, nth: int, asked: Watched, event: Event, last: int, progress: int
-    ) -> Finding:
+    ) -> Discrepancy:
         """Why an event cannot come in this response."""
         revision = event.revision
         so_far = islice(self._report.watch(number)[1], nth)
@@ -106,9 +106,9 @@ class Told:
         else:
             promise, how = "bookmarkable", f"came after a progress notification for {progress}"
         what = f"{change(*_effect(event))} of revision {revision} {how}"
-        return Finding(promise, revision, what, key=event.key, watch=(number, nth))
+        return Discrepancy(promise, revision, what, key=event.key, watch=(number, nth))
 
-    def _compare(self, number: int, log: Log) -> Finding | None:
+    def _compare(self, number: int, log: Log) -> Discrepancy | None:
         asked, responses = self._report.watch(number)
         due = max(asked.revision, 0)  # the next revision to be told of; 0 where any may be
         for nth, response in enumerate(responses, 1):
@@ -132,7 +132,7 @@ class Told:
 
     def _differs(
         self, asked: Watched, events: Iterable[Event], log: Log, at: int
-    ) -> Finding | None:
+    ) -> Discrepancy | None:
         """How the events of a revision differ from its changes, whatever their order."""
         left = {one.key: one for one in log[at]}
         for event in events:
@@ -143,30 +143,32 @@ class Told:
             ):
                 expected = change(*one.effect) if one else f"no change of {quoted(key)}"
                 what = f"an event of revision {at} never happened"
-                return Finding("reliable", at, what, (), key, expected, change(*_effect(event)))
+                return Discrepancy("reliable", at, what, (), key, expected, change(*_effect(event)))
             # A compaction may have taken the previous value away, so it may be missing.
             if (previous := event.prev_value) and not agrees(one.old, previous):
                 what = f"the value of {quoted(key)} before revision {at} is wrong"
-                return Finding("prev-value", at, what, (), key, held(one.old), held(previous))
+                return Discrepancy("prev-value", at, what, (), key, held(one.old), held(previous))
             if self._says_create and bool(event.is_create) != (one.old is None):
                 what = f"{change(*one.effect)} of revision {at} has the wrong IsCreate"
                 said = ("true", "false") if one.old is None else ("false", "true")
-                return Finding("is-create", at, what, (), key, *said)
+                return Discrepancy("is-create", at, what, (), key, *said)
         for key, one in left.items():
             if asked.covers(key):
                 what = f"a part of revision {at} is missing"
-                return Finding("atomic", at, what, (), key, change(*one.effect), "no such event")
+                return Discrepancy(
+                    "atomic", at, what, (), key, change(*one.effect), "no such event"
+                )
         return None
 
 
-def _missed(asked: Watched, log: Log, first: int, end: int) -> Finding | None:
+def _missed(asked: Watched, log: Log, first: int, end: int) -> Discrepancy | None:
     """The first change of a watch's keys from one revision up to another, as one that it missed."""
     for revision in range(first, min(end, len(log))):
         for one in log[revision]:
             if asked.covers(one.key):
                 what, missed = f"the watch missed revision {revision}", change(*one.effect)
                 is_sure = (asked.with_prefix and not asked.key) or None  # any change would do
-                return Finding("reliable", revision, what, (), one.key, missed, is_sure=is_sure)
+                return Discrepancy("reliable", revision, what, (), one.key, missed, is_sure=is_sure)
     return None
 
 

@@ -24,7 +24,7 @@ from weaklink.checker.linearizability.explain.messages.phrases import say_at
 from weaklink.checker.linearizability.explain.messages.undecided import say_undecided, undecided
 from weaklink.checker.models.base import DIFFERED, Model, as_model, is_bundled, tag
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.assumptions import repeats_amounts
 from weaklink.harness.history.history import History
@@ -84,7 +84,7 @@ class Linearizable:
         model, split = division(history, self.model, self.split)
         model = _comparing(model) if self.cas_mismatch else model
         result = self._judge(history, model, split, budget)
-        if not self.foreign or result.verdict != INVALID:
+        if not self.foreign or result.verdict != Verdict.INVALID:
             return result
         repeats = repeats_amounts(history, model.amounts)
         if repeats is False:
@@ -92,11 +92,11 @@ class Linearizable:
         model = copy(model)
         model.repeats = model.amounts
         result = self._judge(history, model, split, budget)
-        if repeats is None and result.verdict == VALID:
+        if repeats is None and result.verdict == Verdict.VALID:
             cause = (
                 "increments were answered with what was added, or else one was lost: no read tells"
             )
-            return Result(UNKNOWN, cause)
+            return Result(Verdict.UNKNOWN, cause)
         return replace(result, data=dict(result.data) | {"repeats_amounts": True})
 
     def _judge(self, history: History, model: Model, split: str | None, budget: Budget) -> Result:
@@ -106,7 +106,7 @@ class Linearizable:
             if self.unique:
                 ask_for_unique_values(encoded)
         except Unfit as error:
-            return Result(UNKNOWN, str(error))
+            return Result(Verdict.UNKNOWN, str(error))
         keys, tasks = encoded.keys, encoded.tasks
         verdicts, reached, stopped = self._decide(model, tasks, budget)
         bad = [place for place, verdict in verdicts.items() if not verdict.valid]
@@ -121,13 +121,17 @@ class Linearizable:
             "algorithms": tally(verdict.algorithm for verdict in verdicts.values()),
         }
         if not bad and len(verdicts) == len(tasks):
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         if not bad:
             left = [undecided(history, keys[p], tasks[p], reached[p]) for p in sorted(reached)]
             data["undecided"] = msgspec.to_builtins(left)
-            return Result(UNKNOWN, say_undecided(stopped or "", history, len(keys), left), data)
+            return Result(
+                Verdict.UNKNOWN, say_undecided(stopped or "", history, len(keys), left), data
+            )
         if not self.explain:
-            return Result(INVALID, say_at(history, verdicts[bad[0]].at).whole + NO_ORDER, data)
+            return Result(
+                Verdict.INVALID, say_at(history, verdicts[bad[0]].at).whole + NO_ORDER, data
+            )
         budget, first = explaining(budget), bad[:EXPLAINED]
         told = [explain(history, model, keys[p], tasks[p], verdicts[p], budget) for p in first]
         return of_wrong_keys(told, len(bad), data)

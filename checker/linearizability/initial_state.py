@@ -11,7 +11,7 @@ from msgspec import UNSET
 from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models import MODELS
 from weaklink.checker.models.base import MEMBERS, READS, UNKNOWN, Model, Wrapper, freeze, tag, unfit
-from weaklink.harness.contracts.checker import VALID, Anomaly, Budget
+from weaklink.harness.contracts.checker import Anomaly, Budget, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
@@ -98,7 +98,7 @@ def hints(history: History, model: str, anomalies: Sequence[Anomaly], budget: Bu
         checker = Linearizable(holding(name, first), explain=False, foreign=True)
     except ValueError:
         return []
-    if first is None or checker.check(prefix, budget).verdict != VALID:
+    if first is None or checker.check(prefix, budget).verdict != Verdict.VALID:
         return []
     if name in REGISTERS and name not in MANY:
         return [f"if the value was {formatting.value(first)} at first, give it with --initial"]

@@ -13,7 +13,7 @@ from weaklink.checker.run.recovery import ANYWHERE, Clients, not_served_again
 from weaklink.harness.analysis.fault_intervals import intervals
 from weaklink.harness.analysis.outages import Outage, Stall, outages, stalls
 from weaklink.harness.base.durations import SECOND, Nanos, duration, show
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.history import History
 
 PATIENCE = 5 * SECOND  # for a system to serve clients again, at least
@@ -44,7 +44,7 @@ class Availability:
         these up for each kind of fault and target: the median, the longest."""
         oks = sorted(call.end for call in history.calls if call.is_ok)
         if not oks:
-            return Result(UNKNOWN, "no operation was answered ok", {"ok": 0})
+            return Result(Verdict.UNKNOWN, "no operation was answered ok", {"ok": 0})
         faults = intervals(history)
         around_faults = stalls(history, faults)
         alike = grouped(around_faults, lambda one: f"{one.fault.name} {one.fault.target}".strip())
@@ -66,7 +66,7 @@ class Availability:
                 f"no operation was answered ok for {length} from {show(worst.start)} on; {limit}"
             )
             return result_of(history, [Violation(rule, words)], data)
-        return Result(VALID, None, data)
+        return Result(Verdict.VALID, None, data)
 
 
 def _recovery(stall: Stall, oks: Sequence[Nanos]) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from weaklink.checker.base.intervals import Span
 from weaklink.harness.analysis.fault_intervals import events
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import VALID, Budget, Checker, Result, worst
+from weaklink.harness.contracts.checker import Budget, Checker, Result, Verdict, worst
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, Op
 
@@ -94,6 +94,6 @@ class Branched:
         judged = [*branches(history)][-1 if self._at_the_end else 0 :]
         results = [self._checker.check(branch, budget) for branch in judged]
         verdict = worst(result.verdict for result in results)
-        if verdict == VALID:
+        if verdict == Verdict.VALID:
             return results[-1]
         return next(result for result in results if result.verdict == verdict)

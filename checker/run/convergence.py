@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import grouped
 from weaklink.checker.base.violation import Rule, Violation, result_of
-from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.contracts.state_machine import alike
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -53,11 +53,11 @@ class Convergence:
                 said = f"the replicas disagree: {other} and {one} ended with different data"
                 return result_of(history, [Violation(Rule("diverged", said), cause)], data)
         if late:
-            return Result(UNKNOWN, f"{'; '.join(late)} at the end", data)
+            return Result(Verdict.UNKNOWN, f"{'; '.join(late)} at the end", data)
         is_all = bool(dumps) and set(self._nodes) == set(dumps)
         if len(dumps) < 2 and not is_all:
             few = "no node" if not dumps else f"only {next(iter(dumps))}"
-            return Result(UNKNOWN, f"{few} said what it holds at the end", data)
+            return Result(Verdict.UNKNOWN, f"{few} said what it holds at the end", data)
         silent = ", ".join(sorted({*_answering(history), *self._nodes} - set(history.dumps)))
         lacks = f"{silent} did not say what it holds at the end" if silent else None
         return result_of(history, [], data, lacks)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from weaklink.harness.analysis.fault_intervals import Event, events
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.history import History
 
@@ -53,8 +53,8 @@ class Faults:
             data[f"{kind} {package}" if package else kind] = figures = _figures(seen)
             problems += filter(None, [_problem(kind, seen, Counter(figures))])
         if problems and self._must:
-            return Result(UNKNOWN, "; ".join(problems), data)
-        return Result(VALID, None, data)
+            return Result(Verdict.UNKNOWN, "; ".join(problems), data)
+        return Result(Verdict.VALID, None, data)
 
 
 def _packages(history: History) -> dict[tuple[str, str], list[Event]]:

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 from weaklink.checker.base.op_queries import answered, by_key, calls_of, grouped, name_of
 from weaklink.checker.base.violation import Rule, Violation, edge, result_of
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
@@ -58,7 +58,7 @@ class Lost:
             name, its_reads = "" if key is UNSET else str(key), reads.get(name_of(key), [])
             last = {read.served_by: read for read in its_reads if read.invoke.time > over}
             if not last:
-                return Result(UNKNOWN, f"set {name} was not read after all adds were over")
+                return Result(Verdict.UNKNOWN, f"set {name} was not read after all adds were over")
             seen = {node: set(read.result or ()) for node, read in last.items()}
             added = {call.invoke.value: call for call in asked if call.is_ok}
             for value, add in added.items():

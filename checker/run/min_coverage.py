@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from weaklink.checker.base.intervals import Span, union
 from weaklink.checker.run.recovery import READS
 from weaklink.harness.analysis.fault_intervals import Minority, intervals, minorities
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Checker, Result
+from weaklink.harness.contracts.checker import Budget, Checker, Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Require
@@ -51,13 +51,13 @@ class Required:
     def check(self, history: History, budget: Budget) -> Result:
         """The inner checker's result, or `unknown: too little observed: ...`."""
         result = self.checker.check(history, budget)
-        if result.verdict != VALID:
+        if result.verdict != Verdict.VALID:
             return result
         lacks = self.lacks(history)
         if not lacks:
             return result
         lacks += _late(history)
-        return Result(UNKNOWN, f"too little observed: {'; '.join(lacks)}", result.data)
+        return Result(Verdict.UNKNOWN, f"too little observed: {'; '.join(lacks)}", result.data)
 
     def lacks(self, history: History) -> list[str]:
         """What is below the requirement, each in words."""

@@ -10,7 +10,7 @@ from weaklink.checker.base.op_queries import by_end, calls_of
 from weaklink.checker.base.violation import Rule, Violation, result_of
 from weaklink.harness.analysis.fault_intervals import background, fault_words
 from weaklink.harness.base.durations import show
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.contracts.properties import (
     IN_THE_END,
     LISTED,
@@ -46,8 +46,8 @@ class Kept:
         data = {"asked": asked, "not answered": failed}
         if not asked:
             reason = f"it could never be asked: {why}" if failed else "nobody asked"
-            return Result(UNKNOWN, reason, data)
-        return Result(VALID, None, data)
+            return Result(Verdict.UNKNOWN, reason, data)
+        return Result(Verdict.VALID, None, data)
 
     def _lines(self, history: History) -> Iterator[tuple[Mapping[str, Any], Told]]:
         """The answers to this promise's question, each with what clients had been told when it was
@@ -102,10 +102,12 @@ class Judged:
     def check(self, history: History, budget: Budget) -> Result:
         """Invalid with what it says."""
         if self._function is None:
-            return Result(UNKNOWN, "it is judged by code of one's own, which only a run imports")
+            return Result(
+                Verdict.UNKNOWN, "it is judged by code of one's own, which only a run imports"
+            )
         said = self._function(history)
         if not said:
-            return Result(VALID)
+            return Result(Verdict.VALID)
         rule = Rule(self.name, f'"{self.name}" is broken: {said}')
         return result_of(history, [Violation(rule, str(said))], {})
 

@@ -25,9 +25,9 @@ from weaklink.checker.transactions.isolation_levels import (
 )
 from weaklink.checker.transactions.micro_ops import Parts, key_by_key, parts, starting
 from weaklink.checker.transactions.reads_from import BREAKS, Flaw, Observed, observed, sifted
-from weaklink.checker.transactions.solver import Verdict, judge, judge_all
+from weaklink.checker.transactions.solver import LevelResult, judge, judge_all
 from weaklink.harness.base.errors import nearest
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result, worst
+from weaklink.harness.contracts.checker import Budget, Result, Verdict, worst
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, TYPES
@@ -81,17 +81,19 @@ class Transactions:
             if self._initial is None:
                 return self._judged(asked, budget)
             if asked.over_lists and (len(asked.elements) or asked.is_write.any()):
-                return Result(UNKNOWN, "lists are empty at first: a first value is for registers")
+                return Result(
+                    Verdict.UNKNOWN, "lists are empty at first: a first value is for registers"
+                )
             return self._from_first(replace(asked, over_lists=False), budget)
         except Unfit as error:
-            return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
+            return Result(Verdict.UNKNOWN, f"line {history.line(error.at)}: {error}")
 
     def _from_first(self, asked: Parts, budget: Budget) -> Result:
         """Where a first value is written again, a read of it may be of either. The history is
         invalid if it is so without those reads, or whichever way they are taken."""
         likely, doubtful = starting(asked, self._initial)
         certain = self._judged(likely.without(list(doubtful)), budget)
-        if certain.verdict != VALID or not doubtful:
+        if certain.verdict != Verdict.VALID or not doubtful:
             return certain
         ways = chain.from_iterable(combinations(doubtful, n) for n in range(len(doubtful) + 1))
         results = []
@@ -99,13 +101,15 @@ class Transactions:
             value = likely.value.copy()
             value[others] = [doubtful[read] for read in others]
             results.append(self._judged(replace(likely, value=value), budget))
-            if results[-1].verdict == VALID:
+            if results[-1].verdict == Verdict.VALID:
                 return results[-1]
             if budget.expired():
                 break
         reads = "some reads may be of the first value, or of a write of the same value"
-        if [result.verdict for result in results].count(INVALID) < 2 ** len(doubtful):
-            return Result(UNKNOWN, f"{reads}; of {len(results)} ways to take them, none fits")
+        if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(doubtful):
+            return Result(
+                Verdict.UNKNOWN, f"{reads}; of {len(results)} ways to take them, none fits"
+            )
         note = f"{reads}: it is invalid whichever way they are taken"
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
@@ -127,14 +131,14 @@ class Transactions:
         cycles = _cycles(asked, behind, found, weaker, budget)
         if KEYS in self._levels:
             each, of_keys = _each_key(untorn, found, budget)
-            verdicts[KEYS] = Verdict(INVALID) if flaws else each
+            verdicts[KEYS] = LevelResult(Verdict.INVALID) if flaws else each
             cycles += of_keys
         verdict = worst(verdicts[level].verdict for level in self._levels)
         data = _counted(asked, seen) | _held(verdicts, self._levels)
         if counts := counts + Counter(flaw.name for flaw in allowed):
             data["allowed"] = dict(counts)
             data["statement"] += f" (allowed: {', '.join(f'{n:,} {k}' for k, n in counts.items())})"
-        if verdict != INVALID:
+        if verdict != Verdict.INVALID:
             causes = (verdicts[level].cause for level in self._levels)
             return Result(verdict, next(filter(None, causes), None), data)
         return _invalid(asked, flaws, cycles, data)
@@ -162,7 +166,7 @@ def _sound(asked: Parts) -> Observed:
 def _cycles(
     asked: Parts,
     seen: Observed,
-    verdicts: Mapping[Level, Verdict],
+    verdicts: Mapping[Level, LevelResult],
     levels: Collection[Level],
     budget: Budget,
 ) -> list[Violation]:
@@ -171,16 +175,16 @@ def _cycles(
         Explanation(asked).cycle(_smallest(seen, verdict.proof, level, budget), level)
         for level, verdict in verdicts.items()
         if level in levels and verdict.proof
-        if all(verdicts[weaker].verdict != INVALID for weaker in implied(level)[1:])
+        if all(verdicts[weaker].verdict != Verdict.INVALID for weaker in implied(level)[1:])
     ]
     return list({(one.kind, *one.edges): one for one in reversed(cycles)}.values())[::-1]
 
 
 def _each_key(
-    asked: Parts, verdicts: Mapping[Level, Verdict], budget: Budget
-) -> tuple[Verdict, list[Violation]]:
+    asked: Parts, verdicts: Mapping[Level, LevelResult], budget: Budget
+) -> tuple[LevelResult, list[Violation]]:
     """Whether each key by itself is linearizable, and a cycle where one is not."""
-    if verdicts[STRICT].verdict == VALID:
+    if verdicts[STRICT].verdict == Verdict.VALID:
         return verdicts[STRICT], []
     apart = key_by_key(asked)
     seen = _sound(apart)
@@ -252,13 +256,13 @@ def _counted(asked: Parts, seen: Observed) -> dict[str, Any]:
     }
 
 
-def _held(verdicts: Mapping[Level, Verdict], asked: Sequence[Level]) -> dict[str, Any]:
+def _held(verdicts: Mapping[Level, LevelResult], asked: Sequence[Level]) -> dict[str, Any]:
     """Which levels held, see Transactions."""
-    held = [level for level in LEVELS if verdicts[level].verdict == VALID]
+    held = [level for level in LEVELS if verdicts[level].verdict == Verdict.VALID]
     below = {weaker for level in held for weaker in implied(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")
-    words = {INVALID: "not {}", UNKNOWN: "whether {} is not known"}
-    missed = [level for level in asked if verdicts[level].verdict != VALID]
+    words = {Verdict.INVALID: "not {}", Verdict.UNKNOWN: "whether {} is not known"}
+    missed = [level for level in asked if verdicts[level].verdict != Verdict.VALID]
     denials = [words[verdicts[level].verdict].format(level.name) for level in missed]
     kept = " and ".join(level.name for level in asked if level not in missed) or strongest
     statement = ", ".join([*denials, *([f"but {kept}"] if held else [])]) if denials else strongest
@@ -267,6 +271,6 @@ def _held(verdicts: Mapping[Level, Verdict], asked: Sequence[Level]) -> dict[str
     decided = {
         level.name: verdict.verdict
         for level, verdict in verdicts.items()
-        if verdict.verdict != UNKNOWN
+        if verdict.verdict != Verdict.UNKNOWN
     }
     return {"strongest": strongest, "statement": statement, "models": decided}

@@ -45,7 +45,7 @@ from weaklink.checker.transactions.isolation_levels import (
     implied,
 )
 from weaklink.checker.transactions.reads_from import BREAKS, Flaw, Observed
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget
+from weaklink.harness.contracts.checker import Budget, Verdict
 
 FEW = 5  # swaps of two writers before anything is inferred
 SWAPS = 300  # of two writers, before an order of two is tried for good
@@ -55,35 +55,35 @@ HARD = 200  # the same for snapshot isolation, where parallel snapshot isolation
 SLOW = (SERIALIZABLE, SNAPSHOT, PREFIX, PARALLEL, CAUSAL)  # the ones that mostly hold first
 
 
-class Verdict(Struct, frozen=True):
+class LevelResult(Struct, frozen=True):
     """What is known of one level. Where it holds, `order` has the starts (2t) and ends (2t + 1) of
     all transactions t that happened; the starts only matter to prefix and snapshot isolation. Where
     it does not, there is the `flaw` of one read, or a `proof`. `cause` says why it is unknown."""
 
-    verdict: str
+    verdict: Verdict
     order: Any = None
     flaw: Flaw | None = None
     proof: Proof | None = None
     cause: str = ""
 
 
-def judge(observed: Observed, level: Level, budget: Budget) -> Verdict:
+def judge(observed: Observed, level: Level, budget: Budget) -> LevelResult:
     """Whether the transactions keep a level. The budget is asked between steps, each of which takes
     time linear in the history or so."""
     for flaw in observed.flaws:
         if Level(BREAKS[flaw.name]) in implied(level):
-            return Verdict(INVALID, flaw=flaw)
+            return LevelResult(Verdict.INVALID, flaw=flaw)
     try:
         if SHAPES[level.isolation].is_searched:
             return _searched(observed, level, budget)
         return _decided(observed, level)
     except TooWide as error:
-        return Verdict(UNKNOWN, cause=str(error))
+        return LevelResult(Verdict.UNKNOWN, cause=str(error))
 
 
 def judge_all(
     observed: Observed, budget: Budget, first: Sequence[Level] = (STRICT,)
-) -> dict[Level, Verdict]:
+) -> dict[Level, LevelResult]:
     """The verdict on every level. Each is asked only where those on others do not settle it: then
     the order is that of a stronger level, the flaw or proof that of a weaker one. Those that the
     budget does not reach are unknown, but those in `first` are judged in any case."""
@@ -94,7 +94,7 @@ def judge_all(
     slow = [Level(name, order) for order in ORDERS for name in SLOW]
     for level in (*quick, *first, *slow):
         if level not in first and (stopped := budget.expired()):
-            verdicts[level] = Verdict(UNKNOWN, cause=stopped)
+            verdicts[level] = LevelResult(Verdict.UNKNOWN, cause=stopped)
         elif not _settled(level, verdicts):
             verdicts[level] = judge(observed, level, budget)
     for order in ORDERS:  # all reads are by key: then these two allow the same
@@ -103,17 +103,17 @@ def judge_all(
     return {level: _settled(level, verdicts) or verdicts[level] for level in LEVELS}
 
 
-def _settled(level: Level, verdicts: Mapping[Level, Verdict]) -> Verdict | None:
+def _settled(level: Level, verdicts: Mapping[Level, LevelResult]) -> LevelResult | None:
     """The verdict that follows from those that are known."""
     for each, verdict in verdicts.items():
-        if verdict.verdict == INVALID and each in implied(level):
+        if verdict.verdict == Verdict.INVALID and each in implied(level):
             return verdict
-        if verdict.verdict == VALID and level in implied(each):
+        if verdict.verdict == Verdict.VALID and level in implied(each):
             return verdict
     return None
 
 
-def _decided(observed: Observed, level: Level) -> Verdict:
+def _decided(observed: Observed, level: Level) -> LevelResult:
     """The verdict on a level that one round of inference decides."""
     if level == Level(CAUSAL):  # the clocks of sessions are smaller, and their order mostly holds
         verdict = _decided(observed, Level(CAUSAL, SESSION))
@@ -129,17 +129,19 @@ def _decided(observed: Observed, level: Level) -> Verdict:
         _, _, order, count = events.sorted()
         if count == events.nodes:
             return _valid(events, order)
-    return Verdict(INVALID, proof=prove(events))
+    return LevelResult(Verdict.INVALID, proof=prove(events))
 
 
-def _valid(events: Events, order: Any) -> Verdict:
+def _valid(events: Events, order: Any) -> LevelResult:
     """The verdict, with an order of events as starts and ends."""
     order = order[order < events.halves * events.txns]
     order = order[events.observed.happened[order // events.halves]]
-    return Verdict(VALID, order if events.halves == 2 else (2 * order[:, None] + [0, 1]).ravel())
+    return LevelResult(
+        Verdict.VALID, order if events.halves == 2 else (2 * order[:, None] + [0, 1]).ravel()
+    )
 
 
-def _searched(observed: Observed, level: Level, budget: Budget) -> Verdict:
+def _searched(observed: Observed, level: Level, budget: Budget) -> LevelResult:
     """The verdict on a level that needs a search."""
     search = _Search(observed, level, budget)
     if valid := search.schedule(FEW):
@@ -164,10 +166,10 @@ def _helpers(level: Level) -> list[Level]:
     return [*helpers, Level(SNAPSHOT, level.order)]
 
 
-def _serves(verdict: Verdict, stronger: Level, level: Level) -> bool:
+def _serves(verdict: LevelResult, stronger: Level, level: Level) -> bool:
     """Whether the verdict on a stronger level is that on this level, too."""
     if verdict.proof is None:
-        return verdict.verdict == VALID
+        return verdict.verdict == Verdict.VALID
     stranger = {STRONG: set(), SESSION: {"time"}, PLAIN: {"time", "session"}}[level.order]
     kinds = {step.kind for step in verdict.proof.every_step()}
     return level.isolation == stronger.isolation and not stranger & kinds
@@ -217,7 +219,7 @@ class _Search:
         self._size = events.halves * len(happened) + events.moments
         self._tries = 0
 
-    def verdict(self, most: int | None = None) -> Verdict:
+    def verdict(self, most: int | None = None) -> LevelResult:
         """Go through all steps, but try at most so many orders of two writers."""
         events, number = self._events, self._events.observed.number
         refuted: list[Proof] = []
@@ -235,13 +237,13 @@ class _Search:
                 while tried and (number[tried[-1][1]], number[tried[-1][2]]) not in guesses:
                     tried.pop()
                 if not tried:
-                    return Verdict(INVALID, proof=proof)
+                    return LevelResult(Verdict.INVALID, proof=proof)
                 events.count, b, a = tried.pop()
                 events.before(a, b, REFUTED, len(refuted))
                 refuted.append(proof)
                 is_open = events.infer()
             pair = self._swapped(SWAPS)
-            if isinstance(pair, Verdict):
+            if isinstance(pair, LevelResult):
                 return pair
             stopped = self._budget.expired() or (self._tries == most and "too hard")
             if stopped:
@@ -252,13 +254,13 @@ class _Search:
             events.before(b, a, GUESS)
             is_open = events.infer(anew=False)
 
-    def schedule(self, swaps: int) -> Verdict | None:
+    def schedule(self, swaps: int) -> LevelResult | None:
         """Valid if a schedule by times succeeds with so many swaps, else None. (Parallel snapshot
         isolation has to know first who sees whom.)"""
         came = None if self._is_parallel else self._swapped(swaps)
-        return came if isinstance(came, Verdict) else None
+        return came if isinstance(came, LevelResult) else None
 
-    def _swapped(self, most: int) -> Verdict | tuple[int, int]:
+    def _swapped(self, most: int) -> LevelResult | tuple[int, int]:
         """Schedule, and swap two writers wherever one waits for itself. Valid once that succeeds,
         else the first pair that stood in the way."""
         events = self._events
@@ -275,9 +277,9 @@ class _Search:
             if self._budget.expired():
                 break
         events.count = count
-        return came if isinstance(came, Verdict) else first
+        return came if isinstance(came, LevelResult) else first
 
-    def _attempt(self) -> Verdict | tuple[int, int]:
+    def _attempt(self) -> LevelResult | tuple[int, int]:
         """Schedule all: valid, or the two writers that stood in the way."""
         events = self._events
         seen, versions = events.observed, events.observed.versions
@@ -312,7 +314,7 @@ class _Search:
             order, events.halves, seen.keys, apart, seen.versions, events.reads
         )
 
-    def unknown(self, stopped: str) -> Verdict:
+    def unknown(self, stopped: str) -> LevelResult:
         """The verdict where the search may not go on."""
         cause = f"{stopped}: {self._tries} orders of two writers tried, none explains all reads"
-        return Verdict(UNKNOWN, cause=cause)
+        return LevelResult(Verdict.UNKNOWN, cause=cause)

@@ -12,7 +12,7 @@ from weaklink.checker.base.op_queries import Unfit, by_key
 from weaklink.checker.base.violation import DRAWN, Violation, of_keys, result_of
 from weaklink.checker.models.base import freeze
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import UNKNOWN, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -55,17 +55,17 @@ class KeyByKey:
                 raise Unfit(f"this workload has no {op.f}, but {known}", op.index)
             for group in by_key(calls):
                 if stopped := budget.expired():
-                    return Result(UNKNOWN, f"{stopped}: {len(keys):,} keys judged")
+                    return Result(Verdict.UNKNOWN, f"{stopped}: {len(keys):,} keys judged")
                 with gc_paused():
                     keys[element(group[0].invoke.key)] = self.judge(group, history)
         except Unfit as error:
-            return Result(UNKNOWN, f"line {history.line(error.at)}: {error}")
+            return Result(Verdict.UNKNOWN, f"line {history.line(error.at)}: {error}")
         return _result(history, keys)
 
 
 def _result(history: History, keys: dict[Any, OfKey]) -> Result:
     if not keys:
-        return Result(UNKNOWN, "there is no operation of a client")
+        return Result(Verdict.UNKNOWN, "there is no operation of a client")
     wrong = {key: one.wrong for key, one in keys.items() if one.wrong}
     if list(keys) == [UNSET]:
         data = keys[UNSET].data

@@ -25,7 +25,7 @@ from weaklink.checker.workloads.independent import (
     in_order,
     shown,
 )
-from weaklink.harness.contracts.checker import UNKNOWN, Budget, Edge, Result
+from weaklink.harness.contracts.checker import Budget, Edge, Result, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -284,7 +284,7 @@ class Causal(KeyByKey):
     def check(self, history: History, budget: Budget) -> Result:
         """Unknown where no operation was answered."""
         if not any(call.is_ok for call in history.calls):
-            return Result(UNKNOWN, "no operation was answered")
+            return Result(Verdict.UNKNOWN, "no operation was answered")
         return super().check(history, budget)
 
     def judge(self, calls: Sequence[Call], history: History) -> OfKey:

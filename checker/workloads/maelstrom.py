@@ -12,7 +12,7 @@ from weaklink.checker.base.op_queries import answered, calls_of
 from weaklink.checker.base.violation import Rule, Violation, result_of, who
 from weaklink.checker.workloads.independent import KeyByKey, OfKey, amount
 from weaklink.checker.workloads.sets import EveryRead
-from weaklink.harness.contracts.checker import VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.history import Call, History
 
 MALFORMED = "malformed"  # the code of an answer that lacks something
@@ -28,7 +28,7 @@ class Answers:
         listed = [call for call in history.calls if isinstance(call.last.error, (list, tuple))]
         wrong = [call for call in listed if call.last.code == MALFORMED]
         if not wrong:
-            return Result(VALID, data={MALFORMED: 0})
+            return Result(Verdict.VALID, data={MALFORMED: 0})
         first = wrong[0].last
         rule = Rule("malformed answer", f"{first.node} sent a malformed answer")
         violation = Violation(rule, f"node {first.node} {first.error[1]}", wrong[0])
@@ -50,7 +50,7 @@ class OkFraction:
         fraction = sum(call.is_ok for call in history.calls) / max(len(history.calls), 1)
         data = {"ok-fraction": round(fraction, 5)}
         if fraction >= self._least:
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         cause = f"{fraction:.3%} of all operations came out ok, and not {self._least:.3%}"
         said = f"only {fraction:.1%} of all operations succeeded"
         return result_of(history, [Violation(Rule("too few ok", said), cause)], data)
@@ -85,7 +85,7 @@ class Broadcast(EveryRead):
         ops = [replace(op, f="add") if op.f == "broadcast" else op for op in history.ops]
         result = super().check(History(ops), budget)
         latencies = result.data.get("stable-latencies")
-        if not latencies or result.verdict != VALID:
+        if not latencies or result.verdict != Verdict.VALID:
             return result
         said = f"in every read after {latencies['0.5']} ms (median), {latencies['1']} ms (longest)"
         return replace(result, data=result.data | {"statement": said})

@@ -28,7 +28,7 @@ from weaklink.checker.zookeeper.search import MOST_REMEMBERED, ordered
 from weaklink.checker.zookeeper.session_order import REGISTER, Chains
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_DATA, Replay
 from weaklink.checker.zookeeper.write_matching import Witness
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import History
 
@@ -71,8 +71,8 @@ def stated(own: Result, known: Witness, budget: Budget) -> Result:
     of them, "none" or "unknown"), and `statement`, one sentence."""
     rungs = dict(zip(RUNGS, _judge(own, known, budget), strict=True))
     verdicts = {name: rung.verdict for name, rung in rungs.items()}
-    otherwise = UNKNOWN if rungs[SESSION].verdict == UNKNOWN else NONE
-    strongest = next((name for name in RUNGS if rungs[name].verdict == VALID), otherwise)
+    otherwise = Verdict.UNKNOWN if rungs[SESSION].verdict == Verdict.UNKNOWN else NONE
+    strongest = next((name for name in RUNGS if rungs[name].verdict == Verdict.VALID), otherwise)
     ladder = {
         "strongest": strongest,
         "statement": statement(verdicts),
@@ -82,7 +82,7 @@ def stated(own: Result, known: Witness, budget: Budget) -> Result:
     return replace(own, data={**own.data, **ladder})
 
 
-def statement(verdicts: dict[str, str]) -> str:
+def statement(verdicts: dict[str, Verdict]) -> str:
     """The ladder in one sentence.
 
     >>> statement({"linearizable": "invalid", "zookeeper": "valid", "sequential": "valid",
@@ -91,60 +91,69 @@ def statement(verdicts: dict[str, str]) -> str:
     >>> statement(dict.fromkeys(RUNGS, "valid"))
     'linearizable, which is more than ZooKeeper promises'
     """
-    held = next((i for i, name in enumerate(RUNGS) if verdicts[name] == VALID), len(RUNGS))
+    held = next((i for i, name in enumerate(RUNGS) if verdicts[name] == Verdict.VALID), len(RUNGS))
     parts = []
-    above = [name for name in RUNGS[:held] if verdicts[name] == INVALID]
+    above = [name for name in RUNGS[:held] if verdicts[name] == Verdict.INVALID]
     if above:
         parts.append(BROKEN[above[-1]])
     if held < len(RUNGS):
         parts.append(("but " if above else "") + HELD[RUNGS[held]])
     clauses = [", ".join(parts)] if parts else []
     first = RUNGS.index(above[-1]) if above else 0  # of what is above that, nothing is to be asked
-    clauses += [OPEN[name] for name in RUNGS[first:held] if verdicts[name] == UNKNOWN]
+    clauses += [OPEN[name] for name in RUNGS[first:held] if verdicts[name] == Verdict.UNKNOWN]
     return "; ".join(clauses)
 
 
 def _judge(own: Result, known: Witness, budget: Budget) -> tuple[Result, Result, Result, Result]:
     """The result of each of the RUNGS. A model that holds also answers for those below it."""
-    if own.verdict == VALID:
+    if own.verdict == Verdict.VALID:
         return _linearizable(known, budget), own, own, own
     session = session_guarantees(known, budget)
-    sequential = session if session.verdict == INVALID else _sequential(own, known, budget)
-    return _above(own), own, sequential, sequential if sequential.verdict == VALID else session
+    sequential = session if session.verdict == Verdict.INVALID else _sequential(own, known, budget)
+    return (
+        _above(own),
+        own,
+        sequential,
+        sequential if sequential.verdict == Verdict.VALID else session,
+    )
 
 
 def _above(own: Result) -> Result:
     """Linearizability where the guarantee is not known to hold. What breaks the order of the
     guarantee breaks it too; of watches, logs and the end of sessions it says nothing."""
     broken = own.data.get("violations")
-    if own.verdict == INVALID and (broken is None or OF_ORDER & set(broken)):
-        return Result(INVALID, own.cause)
-    return Result(UNKNOWN, own.cause)
+    if own.verdict == Verdict.INVALID and (broken is None or OF_ORDER & set(broken)):
+        return Result(Verdict.INVALID, own.cause)
+    return Result(Verdict.UNKNOWN, own.cause)
 
 
 def _linearizable(known: Witness, budget: Budget) -> Result:
     """Linearizability of a history that keeps the guarantee."""
     history, log = known.history, known.log
     if known.foreign:
-        return Result(UNKNOWN, f"the requests of {', '.join(known.foreign)} are not in the history")
+        return Result(
+            Verdict.UNKNOWN, f"the requests of {', '.join(known.foreign)} are not in the history"
+        )
     if (fs := {r.f for r in known.requests}) <= REGISTER:
         if "sync" in fs:  # it changes nothing that registers could tell
             history = History([op for op in history.ops if op.f != "sync"])
         return Linearizable(CasRegister()).check(history, budget)
     if not known.told:
-        return Result(UNKNOWN, "the answers name no zxid")
+        return Result(Verdict.UNKNOWN, "the answers name no zxid")
     if not log.is_whole:
-        return Result(UNKNOWN, log.why or "the nodes' logs do not go back to the first entry")
+        return Result(
+            Verdict.UNKNOWN, log.why or "the nodes' logs do not go back to the first entry"
+        )
     stale = first_stale(known)
-    return Result(VALID) if stale is None else Result(INVALID, stale)
+    return Result(Verdict.VALID) if stale is None else Result(Verdict.INVALID, stale)
 
 
 def _sequential(own: Result, known: Witness, budget: Budget) -> Result:
     """Sequential consistency of a history that does not keep the guarantee."""
     broken = set(own.data.get("violations", ())) - OF_WATCHES
-    if known.told and own.verdict == INVALID and broken <= OF_REAL_TIME:
+    if known.told and own.verdict == Verdict.INVALID and broken <= OF_REAL_TIME:
         if TWICE.name not in own.data["names"]:
-            return Result(VALID)  # the order of the zxids is one
+            return Result(Verdict.VALID)  # the order of the zxids is one
     return ordered(known, budget, MOST_SEARCHED if known.told else MOST_REMEMBERED, real_time=False)
 
 
@@ -230,11 +239,11 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
     out, and so are refusals and whether a znode is there at all.
     """
     if known.foreign:
-        return Result(UNKNOWN, f"the history has {', '.join(known.foreign)}")
+        return Result(Verdict.UNKNOWN, f"the history has {', '.join(known.foreign)}")
     try:
         chains = Chains(known.requests, real_time=False)
     except Unfit as error:
-        return Result(UNKNOWN, str(error))
+        return Result(Verdict.UNKNOWN, str(error))
     twice = {place for (place, _), links in chains.writers.items() if len(links) > 1}
     looks: dict[Hashable, dict[int, list[Look]]] = {}  # by place and chain
     for c, link in ((c, one) for c, chain in enumerate(chains.chains) for one in chain if one.must):
@@ -242,7 +251,7 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
         if (seen := chains.shown(link)) and seen[0] not in twice:
             if seen[1] is not None and seen not in chains.writers:
                 cause = f"{who(link.request)} was told what nobody had written"
-                return Result(INVALID, cause, dict.fromkeys(GUARANTEES, INVALID))
+                return Result(Verdict.INVALID, cause, dict.fromkeys(GUARANTEES, Verdict.INVALID))
             if seen[1] is None and not chains.is_plain:
                 continue
             mine.insert(0, (False, seen[0], INITIAL if seen[1] is None else seen[1]))
@@ -252,15 +261,17 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
     places = [list(by_chain.values()) for by_chain in looks.values()]
     if all(_has_order(sessions, pairwise) for sessions in places):
         if not twice:
-            return Result(VALID, None, dict.fromkeys(GUARANTEES, VALID))
-        return Result(UNKNOWN, f"at {len(twice)} places a value was written more than once")
+            return Result(Verdict.VALID, None, dict.fromkeys(GUARANTEES, Verdict.VALID))
+        return Result(Verdict.UNKNOWN, f"at {len(twice)} places a value was written more than once")
     verdicts = {name: _judge_one(places, wrote, budget) for name, wrote in GUARANTEES.items()}
-    broken = [name for name, verdict in verdicts.items() if verdict == INVALID]
+    broken = [name for name, verdict in verdicts.items() if verdict == Verdict.INVALID]
     what = ", ".join(broken) if broken else "together, the session guarantees"
-    return Result(INVALID, f"{what} {'does' if len(broken) == 1 else 'do'} not hold", verdicts)
+    return Result(
+        Verdict.INVALID, f"{what} {'does' if len(broken) == 1 else 'do'} not hold", verdicts
+    )
 
 
-def _judge_one(places: list[list[list[Look]]], wrote: tuple[bool, bool], budget: Budget) -> str:
+def _judge_one(places: list[list[list[Look]]], wrote: tuple[bool, bool], budget: Budget) -> Verdict:
     """One guarantee by itself; unknown where that takes too long."""
 
     def pairs(looks: list[Look]) -> set[tuple[Look, Look]]:
@@ -270,10 +281,10 @@ def _judge_one(places: list[list[list[Look]]], wrote: tuple[bool, bool], budget:
     for sessions in places:
         left -= sum(len(looks) ** 2 // 2 for looks in sessions)
         if left < 0 or budget.expired():
-            return UNKNOWN
+            return Verdict.UNKNOWN
         if not _has_order(sessions, pairs):
-            return INVALID
-    return VALID
+            return Verdict.INVALID
+    return Verdict.VALID
 
 
 def _has_order(sessions: list[list[Look]], pairs: Pairs) -> bool:

@@ -26,7 +26,7 @@ from weaklink.checker.zookeeper.request import Request, shown, who
 from weaklink.checker.zookeeper.session_order import Chains, Link, State, session
 from weaklink.checker.zookeeper.write_matching import Witness
 from weaklink.harness.base.durations import show
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history import formatting
 
 MOST_REMEMBERED = 2_000_000  # configurations; about 1 GB
@@ -50,17 +50,21 @@ def ordered(
     that has no order. Neither model composes, so all znodes or registers are judged as one object.
     """
     if foreign := ", ".join(known.foreign):
-        return Result(UNKNOWN, f"the history has {foreign}, which are no requests of the service")
+        return Result(
+            Verdict.UNKNOWN, f"the history has {foreign}, which are no requests of the service"
+        )
     data = {"operations": len(known.requests), "algorithm": "search"}
     try:
         stuck = _search(Chains(known.requests, real_time=real_time), budget, most)
         if not stuck:
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         at, *others = _first_stuck(known.requests, stuck, budget) if real_time else stuck
     except Unfit as error:
-        return Result(UNKNOWN, str(error))
+        return Result(Verdict.UNKNOWN, str(error))
     except _GaveUp as why:
-        return Result(UNKNOWN, f"{why}: no order of the requests found, none excluded", data)
+        return Result(
+            Verdict.UNKNOWN, f"{why}: no order of the requests found, none excluded", data
+        )
     words = f"{_answer(at)}; none keeps each session's own order"
     words += ", and real time among updates" if real_time else ""
     violation = Violation(NO_ORDER, words, at, [r for r in others if r.at != at.at][:SHOWN])

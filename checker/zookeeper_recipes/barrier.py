@@ -39,7 +39,7 @@ from weaklink.checker.base.op_queries import (
 from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, result_of, who
 from weaklink.checker.zookeeper_recipes.lock import excuses
 from weaklink.harness.base.durations import duration, show
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 
@@ -144,11 +144,15 @@ class Barrier:
         data = {"rounds": len(rounds), "whole": sum(len(slots) == self._size for slots in gone)}
         data |= {"entered": len(members), "left": len(left), "lost": len(members) - len(left)}
         if not members:
-            return Result(UNKNOWN, "nobody entered a barrier", data)
+            return Result(Verdict.UNKNOWN, "nobody entered a barrier", data)
         if any(number_in(m.enter, "czxid") is None or m.began is None for m in members):
-            return Result(UNKNOWN, "an enter says no zxid, so their order is not known", data)
+            return Result(
+                Verdict.UNKNOWN, "an enter says no zxid, so their order is not known", data
+            )
         if any(m.went is None or (m.leave and m.leave.position is None) for m in left):
-            return Result(UNKNOWN, "a leave says no zxid, so their order is not known", data)
+            return Result(
+                Verdict.UNKNOWN, "a leave says no zxid, so their order is not known", data
+            )
         violations = [violation for one in rounds for violation in _early(one, self._size)]
         violations += [violation for one in rounds for violation in _left_early(one)]
         for of_barrier in grouped(rounds, lambda one: name_of(one.key)).values():
@@ -262,11 +266,11 @@ class Pace:
             for call, span in self._waits(one)
         ]
         if not idle:
-            return Result(UNKNOWN, "no round was asked for by all", {"longest_ns": 0})
+            return Result(Verdict.UNKNOWN, "no round was asked for by all", {"longest_ns": 0})
         longest, call, one = max(idle, key=lambda entry: entry[0])
         data = {"longest_ns": longest}
         if longest <= self._limit:
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         what = "begin" if call.invoke.f == "enter" else "end"
         sentence = (
             f"the barrier stands still: {who(call)} waited {show(longest)} for "

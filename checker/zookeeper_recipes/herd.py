@@ -6,7 +6,7 @@ from typing import Any
 
 from weaklink.checker.base.op_queries import answered, by_end, calls_of, number, number_in
 from weaklink.checker.base.violation import Rule, Violation, result_of, who
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
@@ -39,13 +39,13 @@ class Herd:
             data[name] = {"all": sum(counts), "most": max(counts, default=0)}
             data[name]["mean"] = round(sum(counts) / len(counts), 3) if counts else 0.0
         if self._most is None:
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         if len(acquired) < MIN_ACQUIRES:
             cause = f"only {len(acquired)} of {MIN_ACQUIRES} acquires came out ok"
-            return Result(UNKNOWN, cause, data)
+            return Result(Verdict.UNKNOWN, cause, data)
         woken = data["events"]["all"]
         if woken <= self._most * asked:
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         worst = max(acquired, key=lambda call: _count(call, "events"))
         text = (
             f"the herd is woken: {woken} wake-ups for {asked} acquires, where a scalable lock "
@@ -83,13 +83,13 @@ class Messages:
         data |= {"messages": requests + events, "expected": expected}
         if len(oks) < max(2 * n, 1):
             cause = f"{len(oks)} of {2 * n} acquires and releases came out ok"
-            return Result(UNKNOWN, cause, data)
+            return Result(Verdict.UNKNOWN, cause, data)
         if requests + events == expected:
             data["statement"] = (
                 f"{expected:,} messages ({requests:,} requests + {events:,} watch events), which "
                 f"is {FORMULAS[self._kind]} for n = {n}"
             )
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         text = (
             f"{n} clients that each got the {self._kind} lock once needed {requests} requests and "
             f"{events} watch events, {requests + events} messages in all, not {expected}"
@@ -138,14 +138,14 @@ class Retries:
         data |= {"fewest": 2 * n, "most": most(n)}
         oks = sum(call.is_ok for call in increments)
         if not n or oks < n:
-            return Result(UNKNOWN, f"{oks} of {n} increments came out ok", data)
+            return Result(Verdict.UNKNOWN, f"{oks} of {n} increments came out ok", data)
         if len(counts) < n:
-            return Result(UNKNOWN, f"the requests of {len(counts)} of {n} are known", data)
+            return Result(Verdict.UNKNOWN, f"the requests of {len(counts)} of {n} are known", data)
         if requests % 2 == 0 and 2 * n <= requests <= most(n):
             data["statement"] = (
                 f"{requests:,} requests, from 2 n = {2 * n:,} to n^2 + n = {most(n):,} for n = {n}"
             )
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         text = (
             f"{n} clients that each incremented the counter once needed {requests} requests, which "
             f"is not 2 for each try, or not from {2 * n} to {most(n)}"

@@ -56,7 +56,7 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.analysis.fault_intervals import intervals
 from weaklink.harness.base.durations import Nanos, duration, show
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
@@ -218,15 +218,15 @@ def judge(
     """The verdict of these rules on each lock; unknown where there is too little to judge by."""
     writes = [call for section in held for call in section.writes if call.is_ok]
     if not held:
-        return Result(UNKNOWN, speech.got, data)
+        return Result(Verdict.UNKNOWN, speech.got, data)
     if any(number_in(section.acquire, "token") is None for section in held):
         why = f"{speech.take} says no token, so the order of the holders is not known"
-        return Result(UNKNOWN, why, data)
+        return Result(Verdict.UNKNOWN, why, data)
     if not writes:
-        return Result(UNKNOWN, "nothing was written by a holder", data)
+        return Result(Verdict.UNKNOWN, "nothing was written by a holder", data)
     if any(call.position is None for call in writes):
         why = "a write says no zxid, so the order of the writes is not known"
-        return Result(UNKNOWN, why, data)
+        return Result(Verdict.UNKNOWN, why, data)
     violations = [one for turns in by_lock(held) for rule in rules for one in rule(turns)]
     return counted(history, violations, data)
 
@@ -329,8 +329,8 @@ class Atomicity:
             cause = first.words + in_all(len(torn), "in all")
             return result_of(history, [first], data, cause=cause)
         if all(value is None for _, read in reads for value in read.result):
-            return Result(UNKNOWN, "nobody read what was written under the lock", data)
-        return Result(VALID, None, data)
+            return Result(Verdict.UNKNOWN, "nobody read what was written under the lock", data)
+        return Result(Verdict.VALID, None, data)
 
 
 def _half_done(history: History, acquire: Call, read: Call) -> Violation:
@@ -378,12 +378,12 @@ class Progress:
         idle = list(self._idle(history))
         data: dict[str, Any] = {"idle": {}}
         if not idle:
-            return Result(UNKNOWN, self._speech.asked, data)
+            return Result(Verdict.UNKNOWN, self._speech.asked, data)
         for key, span, _ in idle:
             data["idle"][str(key)] = {"longest_ns": length(span), "from_ns": span[0]}
         _, (start, end), call = max(idle, key=lambda one: length(one[1]))
         if end - start <= self._limit:
-            return Result(VALID, None, data)
+            return Result(Verdict.VALID, None, data)
         sentence = (
             f"{self._speech.idle}: {who(call)} {self._speech.vacant} "
             f"for {show(end - start)} from {show(start)} on, while there was no fault; the "

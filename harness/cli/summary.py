@@ -15,7 +15,7 @@ from weaklink.harness.base.exit_codes import (
     worst_across,
 )
 from weaklink.harness.cli.terminal import say
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, quoted
+from weaklink.harness.contracts.checker import Verdict, quoted
 from weaklink.harness.history.assertions import Reached, add, unseen
 from weaklink.harness.history.formatting import clean, several, visible
 from weaklink.harness.plan.schema import Plan, hosts_in_words
@@ -33,26 +33,30 @@ from weaklink.harness.store.run_directory import BRIEF, first_picture
 from weaklink.harness.store.run_result import Judged, RunResult
 
 LINEARIZABLE = {
-    VALID: "linearizable",
-    INVALID: "not linearizable",
-    UNKNOWN: "not known whether it is linearizable",
+    Verdict.VALID: "linearizable",
+    Verdict.INVALID: "not linearizable",
+    Verdict.UNKNOWN: "not known whether it is linearizable",
 }
 ZOOKEEPER = {
-    VALID: "all that ZooKeeper promises",
-    INVALID: "less than ZooKeeper promises",
-    UNKNOWN: "not known whether it is all that ZooKeeper promises",
+    Verdict.VALID: "all that ZooKeeper promises",
+    Verdict.INVALID: "less than ZooKeeper promises",
+    Verdict.UNKNOWN: "not known whether it is all that ZooKeeper promises",
 }
 TRANSACTIONS = {
-    VALID: "strict serializable",
-    INVALID: "not strict serializable",
-    UNKNOWN: "not known whether it is strict serializable",
+    Verdict.VALID: "strict serializable",
+    Verdict.INVALID: "not strict serializable",
+    Verdict.UNKNOWN: "not known whether it is strict serializable",
 }
 STALENESS = {
-    VALID: "no read is too far behind",
-    INVALID: "a read is too far behind",
-    UNKNOWN: "not known whether a read is too far behind",
+    Verdict.VALID: "no read is too far behind",
+    Verdict.INVALID: "a read is too far behind",
+    Verdict.UNKNOWN: "not known whether a read is too far behind",
 }
-PROMISE = {VALID: '"{}" holds', INVALID: '"{}" is broken', UNKNOWN: 'not known whether "{}" holds'}
+PROMISE = {
+    Verdict.VALID: '"{}" holds',
+    Verdict.INVALID: '"{}" is broken',
+    Verdict.UNKNOWN: 'not known whether "{}" holds',
+}
 MODELS = {
     "linearizable": "linearizability",
     "zookeeper": "ZooKeeper's guarantee",
@@ -115,7 +119,7 @@ def verdicts(system: str, results: Mapping[str, Judged], code: int) -> str:
 
 
 def _is_told(name: str, judgement: Judged) -> bool:
-    return name in _TOLD or judgement.exit != EXIT_OK or judgement.expected != VALID
+    return name in _TOLD or judgement.exit != EXIT_OK or judgement.expected != Verdict.VALID
 
 
 def _say(name: str, judgement: Judged, *, stopped: bool) -> str:
@@ -124,11 +128,11 @@ def _say(name: str, judgement: Judged, *, stopped: bool) -> str:
         what = PROMISE[judgement.verdict].format(name)
     if name == "transactions":  # at the level that was asked for
         what = judgement.data.get("statement", what)
-    if name == INVARIANTS and judgement.verdict == INVALID:
+    if name == INVARIANTS and judgement.verdict == Verdict.INVALID:
         what = "an invariant is broken"
-    if judgement.verdict == UNKNOWN:
+    if judgement.verdict == Verdict.UNKNOWN:
         return what
-    if stopped and judgement.verdict == VALID:
+    if stopped and judgement.verdict == Verdict.VALID:
         return f"{what} until then"
     return (
         f"{what}, as expected" if judgement.exit == EXIT_OK else f"{what}, NOT as the plan expects"
@@ -141,7 +145,7 @@ def reasons(results: Mapping[str, Judged]) -> list[str]:
     texts = []
     for name, judgement in first_things_first(results).items():
         text = judgement.anomalies[0] if judgement.anomalies else cause_in(judgement, results)
-        if text and judgement.verdict != VALID:
+        if text and judgement.verdict != Verdict.VALID:
             more = len(judgement.anomalies) - 1
             texts.append(f"{name}: {clean(text)}" + (f" ({more} more)" if more > 0 else ""))
             texts += [f"  {visible(line)}" for line in quoted(judgement.quotes, judgement.cause)]

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
@@ -15,20 +18,25 @@ if TYPE_CHECKING:
 
     from weaklink.harness.history.history import History
 
-VALID = "valid"
-UNKNOWN = "unknown"
-INVALID = "invalid"
 
-_ORDER = (VALID, UNKNOWN, INVALID)
+class Verdict(StrEnum):
+    """The conclusion of a checker, in order of increasing severity."""
+
+    VALID = "valid"
+    UNKNOWN = "unknown"
+    INVALID = "invalid"
 
 
-def worst(verdicts: Iterable[str]) -> str:
-    """The worst of several verdicts: valid < unknown < invalid; valid for none.
+_BY_SEVERITY = tuple(Verdict)
 
-    >>> worst(["valid", "invalid", "unknown"])
-    'invalid'
+
+def worst(verdicts: Iterable[Verdict]) -> Verdict:
+    """Return the most severe verdict, or VALID if there are none.
+
+    >>> print(worst([Verdict.VALID, Verdict.INVALID, Verdict.UNKNOWN]))
+    invalid
     """
-    return max(verdicts, key=_ORDER.index, default=VALID)
+    return max(verdicts, key=_BY_SEVERITY.index, default=Verdict.VALID)
 
 
 class Edge(Struct, frozen=True):
@@ -168,20 +176,43 @@ def quoted(quotes: Sequence[Quote], cause: str | None) -> list[str]:
 
 
 class Result(Struct, frozen=True):
-    """A verdict (valid, unknown or invalid) with its reason.
+    """The verdict of a checker, with its reasons.
 
-    `cause` is None only for valid; `data` holds JSON-able figures; `anomalies` say what to draw.
-    `headline` says of an invalid one what happened to the user's data, in one short sentence: "19
-    of 336 acknowledged jobs lost". Without one, that of the first anomaly is used, or else the
-    beginning of the cause. `quotes` are what nodes said, where that is what is wrong.
+    Use `Result.invalid` and `Result.unknown` to create a result from a finding. A user-defined
+    checker may instead pass only a verdict and a cause, as in `Result("invalid", "n2 is silent")`.
+
+    Attributes:
+        verdict: The verdict. A string is converted; an unrecognized one raises ValueError.
+        cause: The full explanation, for people. None if the verdict is valid.
+        data: JSON-compatible statistics.
+        anomalies: The counterexamples to draw.
+        headline: A one-sentence summary of a violation. Defaults to the headline of the first
+            anomaly, or else to the beginning of the cause.
+        quotes: The node output that shows the violation, if any.
+        findings: The machine-readable reasons for the verdict, most important first.
     """
 
-    verdict: str
+    verdict: Verdict
     cause: str | None = None
     data: dict[str, Any] = {}
     anomalies: tuple[Anomaly, ...] = ()
     headline: str = ""
     quotes: tuple[Quote, ...] = ()
+    findings: tuple[Finding, ...] = ()
+
+    def __post_init__(self) -> None:
+        if type(self.verdict) is not Verdict:
+            force_setattr(self, "verdict", Verdict(self.verdict))
+
+    @classmethod
+    def invalid(cls, finding: Finding, data: dict[str, Any] | None = None) -> Result:
+        """Create an invalid result whose cause is the finding's message."""
+        return cls(Verdict.INVALID, finding.message, data or {}, findings=(finding,))
+
+    @classmethod
+    def unknown(cls, finding: Finding, data: dict[str, Any] | None = None) -> Result:
+        """Create an unknown result whose cause is the finding's message."""
+        return cls(Verdict.UNKNOWN, finding.message, data or {}, findings=(finding,))
 
 
 class Budget(Protocol):

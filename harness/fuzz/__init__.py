@@ -15,6 +15,7 @@ from random import Random
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.cluster_config import changed, if_valid
@@ -36,7 +37,7 @@ TRIES = 20  # for the faults: some systems cannot have every one
 def promising(plans: Sequence[Plan]) -> list[Plan]:
     """The plans that expect nothing to go wrong. Where some of them have faults, those without are
     left out: what they expect may hold only while nothing is broken."""
-    fit = [plan for plan in plans if all(one == "valid" for one in plan.expect.values())]
+    fit = [plan for plan in plans if all(one == Verdict.VALID for one in plan.expect.values())]
     return [plan for plan in fit if plan.nemesis] or fit
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from weaklink.harness.analysis.fault_intervals import events
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly
+from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.formatting import several
 from weaklink.harness.history.history import History
@@ -64,13 +64,13 @@ def for_verdict(
     name: str, judged: Judged, anomaly: Anomaly | None, history: History, notes: Sequence[str]
 ) -> Blame:
     """Who is to blame where the check `name` did not come out as expected."""
-    if judged.verdict == VALID:
+    if judged.verdict == Verdict.VALID:
         return Blame(
             PLAN,
             "The plan expects a failure that did not happen. Either the bug is fixed, or this run "
             "did not provoke it. Try more seeds, or take `expect` out of the plan.",
         )
-    if judged.verdict == UNKNOWN:
+    if judged.verdict == Verdict.UNKNOWN:
         return _for_unknown(name, judged.cause or "")
     said = " ".join(notes)
     if _UNCONFIRMED in said or (anomaly is not None and anomaly.verified is False):
@@ -141,22 +141,30 @@ def ruled_out(
         yield from ["A fault: none was injected."] if judged else []
     elif anomaly is not None and anomaly.verified and anomaly.window[1] < begun[0].asked:
         yield "A fault: none had begun yet."
-    elif verdicts.get("faults") == VALID and all(e.state == "installed" for e in begun):
+    elif verdicts.get("faults") == Verdict.VALID and all(e.state == "installed" for e in begun):
         yield f"Faults that did not happen: all were confirmed ({several(len(begun), 'fault')})."
     if anomaly is not None and history.timed and history.in_order:
         yield "Clients' clocks: one clock timed all operations, and no fault moves that clock."
     if anomaly is not None and anomaly.verified:
         yield "A mistake of the search: checked again on their own, these operations still fail."
-    if verdicts.get("nodes") == VALID:
+    if verdicts.get("nodes") == Verdict.VALID:
         yield "A crash: no node ended by itself."
     is_sound = not any((one.cause or "").startswith(_BROKE) for one in judged.values())
-    is_sound = is_sound and verdicts.get("nodes") != UNKNOWN and INVALID in verdicts.values()
+    is_sound = (
+        is_sound
+        and verdicts.get("nodes") != Verdict.UNKNOWN
+        and Verdict.INVALID in verdicts.values()
+    )
     if is_sound and not any(_STOOD_STILL in note or _UNCONFIRMED in note for note in notes):
         stall = "time was simulated" if is_simulated else "the controller never stalled"
         yield f"Trouble in the harness: no checker crashed, and {stall}."
     if trail is not None:
         yield "Chance: a second run with the same seed did the same, up to the failure."
-    held = [n for n, v in verdicts.items() if v == VALID and n not in ("faults", "nodes", "stats")]
+    held = [
+        n
+        for n, v in verdicts.items()
+        if v == Verdict.VALID and n not in ("faults", "nodes", "stats")
+    ]
     if held:
-        until = " until the run was stopped" if verdicts.get(INVARIANTS) == INVALID else ""
+        until = " until the run was stopped" if verdicts.get(INVARIANTS) == Verdict.INVALID else ""
         yield f"Other failures: these checks passed{until}: {', '.join(held)}."

@@ -26,7 +26,7 @@ from weaklink.harness.analysis.fault_intervals import (
     taken_out,
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
-from weaklink.harness.contracts.checker import INVALID, Anomaly, Result, quoted
+from weaklink.harness.contracts.checker import Anomaly, Result, Verdict, quoted
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
@@ -167,7 +167,7 @@ def write(
         return
     check = next(iter(wrong), "")
     found = results[check].anomalies if check in results else ()
-    anomaly = found[0] if found and wrong[check].verdict == INVALID else None
+    anomaly = found[0] if found and wrong[check].verdict == Verdict.INVALID else None
     details = broke or (anomaly.sentence if anomaly else wrong[check].cause or "")
     quotes = wrong[check].quotes if wrong else ()
     details = "\n".join([details, *quoted(quotes, details)])

@@ -10,7 +10,7 @@ from typing import Any
 from weaklink.harness.analysis.fault_intervals import intervals, minorities
 from weaklink.harness.base.durations import SECOND, show
 from weaklink.harness.base.errors import WeaklinkError, shortened
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SystemInfo, Variant
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
@@ -47,8 +47,8 @@ def _is_seen(variant: Variant, results: Mapping[str, Judged]) -> bool:
     """Whether a checker has found something that the plan does not expect, or the checker that is
     to catch the bug (any, where none is named) has found something at all."""
     return any(
-        judged.verdict == INVALID
-        and (judged.expected != INVALID or variant.caught_by in ("", name))
+        judged.verdict == Verdict.INVALID
+        and (judged.expected != Verdict.INVALID or variant.caught_by in ("", name))
         for name, judged in results.items()
     )
 
@@ -57,7 +57,7 @@ def is_stopped(results: Mapping[str, Judged]) -> bool:
     """Whether an invariant was broken, which ends a simulated run at once: other verdicts cover
     only the time until then."""
     judged = results.get(INVARIANTS)
-    return judged is not None and judged.verdict == INVALID
+    return judged is not None and judged.verdict == Verdict.INVALID
 
 
 def first_things_first(results: Mapping[str, Judged]) -> dict[str, Judged]:
@@ -70,7 +70,7 @@ def first_things_first(results: Mapping[str, Judged]) -> dict[str, Judged]:
 def follows(judged: Judged, results: Mapping[str, Judged]) -> bool:
     """Whether a verdict is unknown only because the run was stopped: what is missing may have been
     still to come."""
-    return judged.verdict == UNKNOWN and is_stopped(results)
+    return judged.verdict == Verdict.UNKNOWN and is_stopped(results)
 
 
 def cause_in(judged: Judged, results: Mapping[str, Judged]) -> str:
@@ -121,7 +121,7 @@ def unread(history: History) -> list[str]:
 def taken_twice(results: Mapping[str, Result]) -> list[str]:
     """How many values a queue handed out again, where its check allows that."""
     queue = results.get("queue")
-    if queue is None or queue.verdict == INVALID:
+    if queue is None or queue.verdict == Verdict.INVALID:
         return []
     found = queue.data.get("results", {"": queue.data}).values()
     twice = sum(data.get("duplicated-count", 0) for data in found)

@@ -18,15 +18,7 @@ from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
-from weaklink.harness.contracts.checker import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Alarm,
-    Checker,
-    Online,
-    Result,
-)
+from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
 from weaklink.harness.contracts.driver import Ending, Status
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.generator.interpreter import Interpreter
@@ -249,11 +241,11 @@ def _check(ran: _Ran) -> dict[str, Result]:
     checkers = node_reports.beside(checkers, ran.history, has_patterns=_forbids_lines(ran.test))
     checked = check_all(checkers, ran.history) | _seen_by_driver(ran.ending, ran.test.has_processes)
     for name, verdict in ran.plan.expect.items():
-        if name not in checked and verdict != VALID and ran.is_whole:
+        if name not in checked and verdict != Verdict.VALID and ran.is_whole:
             why = node_reports.NOTHING.get(
                 name, f"no such check is made by the {ran.plan.driver} driver"
             )
-            checked[name] = Result(UNKNOWN, why)
+            checked[name] = Result(Verdict.UNKNOWN, why)
     return checked
 
 
@@ -277,16 +269,15 @@ def check_all(
     for name, checker in checkers.items():
         try:
             result = checker.check(history, default_budget(limit or DEFAULT_TIME_LIMIT))
-            if result.verdict not in (VALID, INVALID, UNKNOWN):
-                what = f"its verdict is {result.verdict!r}, not valid, invalid or unknown"
-                raise ValueError(what)
             results[name] = advised(
                 result,
                 "use `weaklink check RUN` with a longer --time-limit",
                 "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
             )
         except Exception as error:  # a broken checker must not hide the run
-            results[name] = Result(UNKNOWN, f"the checker broke: {type(error).__name__}: {error}")
+            results[name] = Result(
+                Verdict.UNKNOWN, f"the checker broke: {type(error).__name__}: {error}"
+            )
     return results
 
 
@@ -294,15 +285,15 @@ def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
     """What only the driver can judge: the invariants of simulated cores; of processes, whether
     each ran until it was stopped."""
     if ending.violation is not None:
-        return {"invariants": Result(INVALID, ending.violation)}
+        return {"invariants": Result(Verdict.INVALID, ending.violation)}
     if not has_processes:
         checked = {"checked": ending.figures.get("invariants_checked", 0)}
-        return {"invariants": Result(VALID, data=checked)}
+        return {"invariants": Result(Verdict.VALID, data=checked)}
     if ending.unhealthy:
-        return {"nodes": Result(INVALID, each_once(ending.unhealthy))}
+        return {"nodes": Result(Verdict.INVALID, each_once(ending.unhealthy))}
     if ending.hindered:
-        return {"nodes": Result(UNKNOWN, each_once(ending.hindered))}
-    return {"nodes": Result(VALID)}
+        return {"nodes": Result(Verdict.UNKNOWN, each_once(ending.hindered))}
+    return {"nodes": Result(Verdict.VALID)}
 
 
 def _outcome(
@@ -373,7 +364,7 @@ def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> str:
     """A note on why a run was stopped; also where its checks do not confirm that it had to be,
     which is a bug of ours."""
     note = f"stopped by stop_on: {alarm.sentence}"
-    if any(result.verdict == INVALID for result in results.values()):
+    if any(result.verdict == Verdict.INVALID for result in results.values()):
         return note
     return f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
 

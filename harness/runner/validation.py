@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts import service_time
-from weaklink.harness.contracts.checker import VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import Database, foreign
 from weaklink.harness.contracts.nemesis import (
     EXPENDABLE,
@@ -348,5 +348,5 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
             yield field, f"no such check is made here; `checkers: [{name}]` adds it"
         elif name not in running:
             yield field, f"unknown checker {name!r}: {nearest(name, running)}"
-        if name == "faults" and verdict != VALID:
+        if name == "faults" and verdict != Verdict.VALID:
             yield field, "whether the faults happened cannot be overridden"

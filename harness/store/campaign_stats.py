@@ -20,6 +20,7 @@ from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.assertions import Reached, add
 from weaklink.harness.store.run_directory import HISTORY, PLAN, RESULTS, decoded
 from weaklink.harness.store.run_result import Judged, RunResult, headline
@@ -41,8 +42,8 @@ _OF_A_RUN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # a folder's name, in a command
 class _Check(Struct):
     """A `Judged` without its figures, which take longest to read."""
 
-    verdict: str
-    expected: str = ""
+    verdict: Verdict
+    expected: Verdict = Verdict.VALID
     cause: str | None = None
 
 

@@ -12,7 +12,8 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.state_coverage import Situation
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Attempt, Quote, Result
+from weaklink.harness.contracts.checker import Attempt, Quote, Result, Verdict
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.assertions import Reached
 from weaklink.harness.store.signature import LOOKED_AT, reason
 
@@ -28,19 +29,25 @@ class Judged(Struct, frozen=True):
     """A checker's verdict beside what the plan expects of it. `attempts` says of each anomaly how
     far orders get. `headline` is the checker's own, where it has one."""
 
-    verdict: str
-    expected: str
+    verdict: Verdict
+    expected: Verdict
     cause: str | None = None
     data: Mapping[str, Any] = {}
     anomalies: tuple[str, ...] = ()  # each in one sentence
     attempts: tuple[tuple[Attempt, ...], ...] = ()
     headline: str = ""
     quotes: tuple[Quote, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    is_property: bool = False
+
+    def has_code(self, *codes: str) -> bool:
+        """Return whether any finding has one of these codes."""
+        return any(finding.code in codes for finding in self.findings)
 
     @property
     def exit(self) -> int:
         """0 as expected, 1 not, 2 unknown (whatever was expected)."""
-        if self.verdict == UNKNOWN:
+        if self.verdict == Verdict.UNKNOWN:
             return EXIT_UNKNOWN
         return EXIT_OK if self.verdict == self.expected else EXIT_WRONG
 
@@ -74,9 +81,9 @@ class RunResult(Struct, frozen=True):
     reached: Mapping[str, Reached] = {}
 
 
-def expected(name: str, expect: Mapping[str, str]) -> str:
+def expected(name: str, expect: Mapping[str, str]) -> Verdict:
     """What a plan that expects this expects of a checker."""
-    return VALID if name in FIXED else expect.get(name, VALID)
+    return Verdict.VALID if name in FIXED else Verdict(expect.get(name, Verdict.VALID))
 
 
 def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
@@ -87,7 +94,15 @@ def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
     said = result.headline or next((anomaly.headline for anomaly in result.anomalies), "")
     wanted = expected(name, expect)
     return Judged(
-        result.verdict, wanted, result.cause, result.data, sentences, attempts, said, result.quotes
+        result.verdict,
+        wanted,
+        result.cause,
+        result.data,
+        sentences,
+        attempts,
+        said,
+        result.quotes,
+        result.findings,
     )
 
 
@@ -96,7 +111,7 @@ def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
     says most: `linearizable: read returned #, which nobody had written`."""
     return tuple(
         dict.fromkeys(
-            f"{name}{' not known' if judged.verdict == UNKNOWN else ''}: {text}"
+            f"{name}{' not known' if judged.verdict == Verdict.UNKNOWN else ''}: {text}"
             for name, judged in decisive(results).items()
             for text in _kinds(name, judged)
         )
@@ -125,15 +140,15 @@ def unfinished(why: str) -> str:
 def finding(name: str, judged: Judged) -> str:
     """What one checker found, in one short sentence.
 
-    >>> finding("nodes", Judged(INVALID, VALID, "n2 ended with code 1; last lines of n2.log: ..."))
+    >>> finding("nodes", Judged(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ..."))
     'n2 ended with code 1'
-    >>> finding("lost", Judged(UNKNOWN, VALID, "nothing was added"))
+    >>> finding("lost", Judged(Verdict.UNKNOWN, Verdict.VALID, "nothing was added"))
     'no verdict from the check "lost": nothing was added'
     """
     check = called(name)
-    if judged.verdict == VALID:
+    if judged.verdict == Verdict.VALID:
         return f"{check} was expected to fail, but nothing wrong was found"
-    if judged.verdict == UNKNOWN:
+    if judged.verdict == Verdict.UNKNOWN:
         return f"no verdict from {check}: {gist(judged.cause or 'it gave no reason')}"
     said = gist(judged.cause or f"{check} failed")
     if name == "invariants" and " ended by itself " not in said:
@@ -172,13 +187,13 @@ def decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
 
     def says_less(name: str) -> tuple[bool, bool, bool, str]:
         one = results[name]  # whose anomalies, if any, say what happened to the data
-        return one.verdict != INVALID, name in OF_THE_END, not one.anomalies, name
+        return one.verdict != Verdict.INVALID, name in OF_THE_END, not one.anomalies, name
 
     names = sorted(results, key=says_less)
     wrong = {name: results[name] for name in names if results[name].exit}
-    if "invariants" in wrong and wrong["invariants"].verdict == INVALID:
+    if "invariants" in wrong and wrong["invariants"].verdict == Verdict.INVALID:
         return {"invariants": wrong["invariants"]}
-    return {name: one for name, one in wrong.items() if one.verdict != UNKNOWN} or wrong
+    return {name: one for name, one in wrong.items() if one.verdict != Verdict.UNKNOWN} or wrong
 
 
 def each_once(troubles: Sequence[str]) -> str:

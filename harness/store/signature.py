@@ -83,3 +83,8 @@ def _rule(text: str) -> str:
             break
         general += f": {part}"
     return general
+
+
+def normalize_message(text: str) -> str:
+    """Remove the parts of another program's message that vary between runs."""
+    return reason(text, whole=True)

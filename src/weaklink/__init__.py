@@ -62,13 +62,14 @@ if TYPE_CHECKING:
     from weaklink.harness.base.durations import SECOND as SECOND, duration as duration
     from weaklink.harness.base.errors import InvariantViolated as InvariantViolated
     from weaklink.harness.client.coroutine import Ask as Ask, Script as Script, Sleep as Sleep
-    from weaklink.harness.contracts.checker import Result as Result
+    from weaklink.harness.contracts.checker import Result as Result, Verdict as Verdict
     from weaklink.harness.contracts.external_system import (
         Database as Database,
         Launch as Launch,
         Library as Library,
         Needed as Needed,
     )
+    from weaklink.harness.contracts.findings import Finding as Finding
     from weaklink.harness.contracts.nemesis import (
         BumpClock as BumpClock,
         Crash as Crash,
@@ -123,7 +124,8 @@ _HOMES = {
     "checker.transactions": "Transactions",
     "checker.zookeeper": "ZooKeeperGuarantee",
     "harness.base.durations": "SECOND duration",
-    "harness.contracts.checker": "Result",
+    "harness.contracts.checker": "Result Verdict",
+    "harness.contracts.findings": "Finding",
     "harness.contracts.external_system": "Database Launch Library Needed",
     "harness.contracts.nemesis": "BumpClock Crash Cut FillDisk Kill Pause Role Shape SlowDisk"
     " StrobeClock View",

@@ -26,7 +26,7 @@ from tests.support.generators.etcd_reports import large
 from tests.support.generators.registers import STALE, Shape, generate
 from weaklink import MODELS, check
 from weaklink.checker.base import jit
-from weaklink.harness.contracts.checker import INVALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.history_loader import load
@@ -131,7 +131,7 @@ def _measure(path: Path, model: str, out: Path, explain: bool) -> None:
     """In the child: write a line of what the verdict took, and then one with its explanation."""
     checks: list[float] = []
     reads: list[float] = []
-    result = Result("none")
+    result = Result(Verdict.VALID)
     while _goes_on(checks):
         history, read = _timed(lambda: load(path))
         result, took = _timed(lambda h=history: _check(h, model, explain=False))  # type: ignore[misc]
@@ -149,7 +149,7 @@ def _measure(path: Path, model: str, out: Path, explain: bool) -> None:
         _peak_mb(),
     )
     out.write_bytes(msgspec.json.encode(measured) + b"\n")
-    if explain and result.verdict == INVALID:
+    if explain and result.verdict == Verdict.INVALID:
         line = msgspec.json.encode(_explained(measured, load(path), model, out.parent))
         out.write_bytes(out.read_bytes() + line + b"\n")
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tests.support.generators.registers import ORDER, REFUSED, STALE, TWICE, Shape
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 
 MINUTE = 60_000.0  # ms that any row may take
 ETCD = "etcd"  # the model of the row that is a report of etcd's robustness tests
@@ -70,7 +70,7 @@ def rows() -> Iterator[Row]:
         yield replace(row, name=f"{row.name}, {form}", form=form, is_quick=True)
     yield from _million()
     name = "1,000,000 ops, a report of etcd with three watches of all keys, from the folder"
-    yield Row(name, ETCD, VALID, most=None, most_read=MINUTE, is_alone=True, is_quick=False)
+    yield Row(name, ETCD, Verdict.VALID, most=None, most_read=MINUTE, is_alone=True, is_quick=False)
 
 
 def _etcd() -> Iterator[Row]:
@@ -134,7 +134,7 @@ def _row(figures: dict[tuple[str, int], Figure], shape: Shape, asked: bool = Tru
     return Row(
         name=f"{mix(shape)}, {shape.clients} clients, {size} {window(shape)}{lost}",
         model="cas-register" if shape.cas else "register",
-        verdict=INVALID if shape.bad else VALID,
+        verdict=Verdict.INVALID if shape.bad else Verdict.VALID,
         shape=shape,
         porcupine=beside,
         most=_most(shape, beside) if asked else None,
@@ -189,7 +189,7 @@ def _million() -> Iterator[Row]:
         yield Row(
             name=f"1,000,000 ops, {name}, from the file",
             model="cas-register" if shape.cas else "register",
-            verdict=INVALID if shape.bad else VALID,
+            verdict=Verdict.INVALID if shape.bad else Verdict.VALID,
             shape=shape,
             most=None,
             most_read=5_000.0,

@@ -25,15 +25,7 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.plugins import own
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.terminal import say, say_json
-from weaklink.harness.contracts.checker import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Checker,
-    Quote,
-    Result,
-    quoted,
-)
+from weaklink.harness.contracts.checker import Checker, Quote, Result, Verdict, quoted
 from weaklink.harness.history.formats.assumptions import notes
 from weaklink.harness.history.formats.column_mapping import Names
 from weaklink.harness.history.formatting import clean, several, visible
@@ -55,7 +47,7 @@ ETCD = "etcd"  # what a report of its robustness tests is judged by
 JEPSEN = "jepsen:"  # before the name of a workload that is also a model's
 MOST = 3  # anomalies that are shown with their operations; the first line says how many there are
 RAISE = "raise --time-limit", "raise --memory-limit"  # the advice for a check that reached one
-_EXITS = {VALID: EXIT_OK, INVALID: EXIT_WRONG, UNKNOWN: EXIT_UNKNOWN}
+_EXITS = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_WRONG, Verdict.UNKNOWN: EXIT_UNKNOWN}
 
 
 class Terms(Struct, frozen=True):
@@ -87,7 +79,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
 
     file: str
     model: str
-    verdict: str
+    verdict: Verdict
     ops: int
     check_ms: float
     total_ms: float
@@ -293,7 +285,7 @@ def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) 
     except UserError as error:
         say(str(error), err=True)
         if json:
-            say_json(Checked(name, ETCD, UNKNOWN, 0, 0.0, _ms(begun), str(error)))
+            say_json(Checked(name, ETCD, Verdict.UNKNOWN, 0, 0.0, _ms(begun), str(error)))
         return EXIT_USAGE
     data, ops = dict(result.data), len(report.operations)
     broken = tuple(data.pop("broken", ()))
@@ -338,18 +330,18 @@ def _check_file(file: str, how: Terms) -> _Judged:
     except (UserError, HistoryError) as error:
         cause = str(error).replace(f"{STDIN}:", "standard input:", 1)
         say(cause, err=True)
-        unread = Checked(file, how.model, UNKNOWN, 0, 0.0, _ms(begun), cause)
+        unread = Checked(file, how.model, Verdict.UNKNOWN, 0, 0.0, _ms(begun), cause)
         return _Judged(unread, EXIT_USAGE)
     started = time.perf_counter()
     result, checker = _judge(file, history, how)
     said = _said(history, how)
-    if said and result.verdict != INVALID:
+    if said and result.verdict != Verdict.INVALID:
         (checker, first), *others = said.items()
         said = dict(others)
-        result = replace(first, data={"statement": f"{checker} {INVALID}"})
+        result = replace(first, data={"statement": f"{checker} {Verdict.INVALID}"})
     brief = default_budget(SECOND, how.memory_limit)
     hinted = result.data.get("hints") or hints(history, how.model, result.anomalies, brief)
-    has_data = checker != "linearizable" or result.verdict == UNKNOWN
+    has_data = checker != "linearizable" or result.verdict == Verdict.UNKNOWN
     checked = Checked(
         file,
         how.model,
@@ -372,7 +364,7 @@ def _said(history: History, how: Terms) -> dict[str, Result]:
 
     checkers = beside({}, history).items()
     results = {name: one.check(history, default_budget(how.time_limit)) for name, one in checkers}
-    return {name: result for name, result in results.items() if result.verdict == INVALID}
+    return {name: result for name, result in results.items() if result.verdict == Verdict.INVALID}
 
 
 def _assumptions(result: Result) -> list[str]:
@@ -439,14 +431,14 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
             checker = _checker(how, history.values, shown.update)
             result = checker.check(history, budget)
         except MemoryError:
-            return Result(UNKNOWN, "the machine has no more memory"), ""
+            return Result(Verdict.UNKNOWN, "the machine has no more memory"), ""
         except Exception as error:
             why = _model_error(error, how.model)
             if why is None:
                 raise
-            return Result(UNKNOWN, f"the model broke: {why}"), ""
-    if result.verdict == VALID and not _has_ok(history):
-        result = Result(UNKNOWN, "too little observed: no operation was ok")
+            return Result(Verdict.UNKNOWN, f"the model broke: {why}"), ""
+    if result.verdict == Verdict.VALID and not _has_ok(history):
+        result = Result(Verdict.UNKNOWN, "too little observed: no operation was ok")
     return advised(result, *RAISE), checker.name
 
 
@@ -517,7 +509,11 @@ def _left_out(data: Mapping[str, Any]) -> list[str]:
 
 
 def _count(exits: Sequence[int]) -> str:
-    named = ((EXIT_OK, "valid"), (EXIT_WRONG, "invalid"), (EXIT_UNKNOWN, "unknown"))
+    named = (
+        (EXIT_OK, Verdict.VALID),
+        (EXIT_WRONG, Verdict.INVALID),
+        (EXIT_UNKNOWN, Verdict.UNKNOWN),
+    )
     counts = [f"{exits.count(code)} {name}" for code, name in named if code in exits]
     bad = exits.count(EXIT_USAGE)
     return ", ".join([*counts, f"{bad} not readable"] if bad else counts)

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from weaklink.harness.base.errors import InfrastructureError, UserError, nearest
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.terminal import say
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.drivers.live.hosts.probe import probe
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.plan.schema import Plan
@@ -54,7 +55,7 @@ def known(name: str, flags: plan_loader.Flags) -> int:
         systems = {plan.system.name for plan in read.values()}
         raise UserError(f"nothing is known of {name!r}: {nearest(name, {*systems, *read})}")
     # What goes wrong comes before the settings that prevent it.
-    chosen = min(fitting, key=lambda stem: "invalid" not in read[stem].expect.values())
+    chosen = min(fitting, key=lambda stem: Verdict.INVALID not in read[stem].expect.values())
     rows = _required_rows(read[chosen], _able())
     for command in dict.fromkeys(command for row in rows for command in row.install_commands):
         _install(command)

@@ -25,7 +25,7 @@ from weaklink.harness.cli.execution import Hands, attempt, outcome_of
 from weaklink.harness.cli.failure_db import FailedRuns, Saved
 from weaklink.harness.cli.progress import LINE_EVERY
 from weaklink.harness.cli.terminal import say
-from weaklink.harness.contracts.checker import UNKNOWN, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.external_system import foreign
 from weaklink.harness.fuzz import ROUNDS, drawn, drawn_settings, drawn_values, promising
 from weaklink.harness.fuzz.fault_schedules import unpromised
@@ -382,7 +382,7 @@ def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
         return outcome
     first, *log = why.splitlines()
     cause = clean(f"{gist(first)}: {log[-1]}" if log else gist(first))
-    results = {"nodes": judge("nodes", Result(UNKNOWN, cause), {})}
+    results = {"nodes": judge("nodes", Result(Verdict.UNKNOWN, cause), {})}
     return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands.check import STALENESS, ZOOKEEPER, workloads as jepsen
 from weaklink.harness.cli.terminal import say
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.plan.parser import read_plan
@@ -50,7 +51,7 @@ def _about(path: Path) -> str:
 
 def _expectation(plan: Plan) -> str:
     """The verdicts that the plan expects other than valid."""
-    odd = [f"{name}: {word}" for name, word in plan.expect.items() if word != "valid"]
+    odd = [f"{name}: {word}" for name, word in plan.expect.items() if word != Verdict.VALID]
     return f" (expects {', '.join(odd)})" if odd else ""
 
 

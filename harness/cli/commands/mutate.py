@@ -17,7 +17,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, 
 from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted
 from weaklink.harness.cli.terminal import say
-from weaklink.harness.contracts.checker import VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.system import plain
 from weaklink.harness.history.formatting import several
 from weaklink.harness.mutation import LIES
@@ -121,7 +121,7 @@ class _Doubt:
     """What one plan notices."""
 
     def __init__(self, plan: Plan, flags: Flags, hands: Hands) -> None:
-        if wrong := [name for name, verdict in plan.expect.items() if verdict != VALID]:
+        if wrong := [name for name, verdict in plan.expect.items() if verdict != Verdict.VALID]:
             what = f"it expects {wrong[0]} to be {plan.expect[wrong[0]]}, lies or not"
             raise UserError(f"{plan.path or plan.name}: {what}")
         self._plan, self._flags, self._hands = plan, flags, hands

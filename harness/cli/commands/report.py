@@ -13,7 +13,7 @@ from weaklink.harness.base.exit_codes import EXIT_BROKEN, worst_within
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.commands.run import plain, write_index
 from weaklink.harness.cli.terminal import say, say_json
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
 from weaklink.harness.runner import plan_loader
@@ -119,8 +119,8 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
         return Again(run, {}, {}, (*ended, gone))
     before = run.results.get("results", {})
     verdicts = {name: one["verdict"] for name, one in before.items()}
-    is_broken = verdicts.get("invariants") == INVALID  # which ended the run
-    if run.results.get("stopped") or is_broken or verdicts.get("nodes") == UNKNOWN:
+    is_broken = verdicts.get("invariants") == Verdict.INVALID  # which ended the run
+    if run.results.get("stopped") or is_broken or verdicts.get("nodes") == Verdict.UNKNOWN:
         checkers = of_a_part(checkers)
     checkers = {  # older runs do not mark epochs that are no terms
         name: checker
@@ -129,7 +129,11 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
     }
     results = check_all(checkers, run.history, time_limit)
     for name, stored in before.items():
-        if name not in results and stored.get("verdict") in (VALID, INVALID, UNKNOWN):
+        if name not in results and stored.get("verdict") in (
+            Verdict.VALID,
+            Verdict.INVALID,
+            Verdict.UNKNOWN,
+        ):
             results[name] = Result(
                 stored["verdict"],
                 stored.get("cause"),

@@ -22,7 +22,7 @@ from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_WRONG
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import attempt, outcome_of
 from weaklink.harness.cli.terminal import say
-from weaklink.harness.contracts.checker import INVALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.fuzz.shrinker import (
     Failed,
     explicit,
@@ -206,7 +206,7 @@ def _shown(folder: Path, plan: Plan, results: Mapping[str, Any]) -> tuple[Plan, 
     what it does expect, and the plan without that. `results` are those of results.json. Raises
     UserError for a run that showed nothing."""
     judged = convert(results, dict[str, Judged])
-    invalid = {name: one for name, one in judged.items() if one.verdict == INVALID}
+    invalid = {name: one for name, one in judged.items() if one.verdict == Verdict.INVALID}
     for looked in (plan, replace(plan, expect={})):
         if wrong := _wrongs(invalid, looked.expect):
             return looked, wrong[0]

@@ -8,7 +8,7 @@ from itertools import zip_longest
 from pathlib import Path
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
-from weaklink.harness.contracts.checker import INVALID, Anomaly, Result
+from weaklink.harness.contracts.checker import Anomaly, Result, Verdict
 from weaklink.harness.history.formatting import bare, clean, describe, route, within
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.html import anomaly_page
@@ -41,11 +41,11 @@ def draw(
     anomalies = [
         (name, anomaly)
         for name, result in results.items()
-        if result.verdict == INVALID
+        if result.verdict == Verdict.INVALID
         for anomaly in result.anomalies
     ]
     _clear(folder / ANOMALIES)
-    is_broken = INVARIANTS in results and results[INVARIANTS].verdict == INVALID
+    is_broken = INVARIANTS in results and results[INVARIANTS].verdict == Verdict.INVALID
     broken = _invariant(folder, results[INVARIANTS], faults, notes) if is_broken else []
     if anomalies:
         (folder / ANOMALIES).mkdir(parents=True, exist_ok=True)
@@ -113,7 +113,7 @@ def _clear(folder: Path) -> None:
 
 
 def _title(checker: str, anomaly: Anomaly) -> str:
-    words = anomaly.headline or say_plainly(checker, INVALID)
+    words = anomaly.headline or say_plainly(checker, Verdict.INVALID)
     key = "" if anomaly.key is None else f" · key {bare(anomaly.key)}"
     return capital(clean(words)) + key
 

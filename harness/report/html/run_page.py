@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.fault_intervals import Event
 from weaklink.harness.analysis.outages import stalls
 from weaklink.harness.base.durations import MS, show
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import at_time, bare, clean, several, visible
@@ -46,30 +46,30 @@ MAX_GAPS = 4  # kinds of operation, in a fault's row
 # Checkers that judge the run itself; the headline is about the others, unless these go wrong.
 HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence", *SAID)
 _SAY = {
-    ("linearizable", VALID): "linearizable",
-    ("linearizable", INVALID): "not linearizable",
-    ("linearizable", UNKNOWN): "not known whether it is linearizable",
-    ("zookeeper", VALID): "all that ZooKeeper promises",
-    ("zookeeper", INVALID): "less than ZooKeeper promises",
-    ("zookeeper", UNKNOWN): "not known whether all that ZooKeeper promises",
+    ("linearizable", Verdict.VALID): "linearizable",
+    ("linearizable", Verdict.INVALID): "not linearizable",
+    ("linearizable", Verdict.UNKNOWN): "not known whether it is linearizable",
+    ("zookeeper", Verdict.VALID): "all that ZooKeeper promises",
+    ("zookeeper", Verdict.INVALID): "less than ZooKeeper promises",
+    ("zookeeper", Verdict.UNKNOWN): "not known whether all that ZooKeeper promises",
 }
 PASSED = "All checks passed"
 _IDS = re.compile(r'(\bid="|href="#|url\(#)')
 
 
-class Verdict(Struct, frozen=True):
+class VerdictRow(Struct, frozen=True):
     """One checker's row: `tone` is good, bad or unsure."""
 
     name: str
-    verdict: str
-    expected: str
+    verdict: Verdict
+    expected: Verdict
     cause: str
     data: Any
 
     @property
     def tone(self) -> str:
         """good: as the plan expects; unsure: unknown; bad: neither."""
-        if self.verdict == UNKNOWN:
+        if self.verdict == Verdict.UNKNOWN:
             return "unsure"
         return "good" if self.verdict == self.expected else "bad"
 
@@ -86,12 +86,12 @@ class Drawn(Struct, frozen=True):
     core: tuple[str, ...] = ()
 
 
-def verdicts(judged: Mapping[str, Judged]) -> list[Verdict]:
+def verdicts(judged: Mapping[str, Judged]) -> list[VerdictRow]:
     """The rows of the table: a broken invariant, the workload's own checkers, then the worst."""
     rows = []
     for name, one in judged.items():
         cause = cause_in(replace(one, cause=clean(one.cause or "")), judged)
-        rows.append(Verdict(name, one.verdict, one.expected, cause, readable(_plain(one.data))))
+        rows.append(VerdictRow(name, one.verdict, one.expected, cause, readable(_plain(one.data))))
     order, stopped = {"bad": 0, "unsure": 1, "good": 2}, is_stopped(judged)
     return sorted(
         rows,
@@ -108,29 +108,31 @@ def _plain(data: Mapping[str, Any]) -> Any:
     return msgspec.to_builtins(data, enc_hook=str)
 
 
-def say_plainly(checker: str, verdict: str) -> str:
+def say_plainly(checker: str, verdict: Verdict) -> str:
     """A verdict without what was expected: "not linearizable", 'the check "lost" failed'."""
-    came = {VALID: "passed", INVALID: "failed"}.get(verdict, "gave no verdict")
+    came = {Verdict.VALID: "passed", Verdict.INVALID: "failed"}.get(verdict, "gave no verdict")
     if " " in checker:
-        came = {VALID: "holds", INVALID: "is broken"}.get(verdict, "could not be judged")
+        came = {Verdict.VALID: "holds", Verdict.INVALID: "is broken"}.get(
+            verdict, "could not be judged"
+        )
     return _SAY.get((checker, verdict), f"{called(checker)} {came}")
 
 
-def say(row: Verdict) -> str:
+def say(row: VerdictRow) -> str:
     """One verdict in words: "not linearizable, as the plan expects"; where the check says which
     model held, that: "not linearizable, but all that ZooKeeper promises"."""
-    if row.name == INVARIANTS and row.verdict == INVALID:
+    if row.name == INVARIANTS and row.verdict == Verdict.INVALID:
         words = "an invariant is broken"
     else:
         words = row.data.get("statement") or say_plainly(row.name, row.verdict)
-    if row.expected == VALID or row.tone == "unsure":
+    if row.expected == Verdict.VALID or row.tone == "unsure":
         return words
     return f"{words}, {'as the plan expects' if row.tone == 'good' else 'but was expected to fail'}"
 
 
 def heading(judged: Mapping[str, Judged]) -> str:
     """What went wrong in one sentence, also where the plan expects it; "" where nothing did."""
-    found = (finding(name, one) for name, one in judged.items() if one.verdict == INVALID)
+    found = (finding(name, one) for name, one in judged.items() if one.verdict == Verdict.INVALID)
     return headline(judged) or next((f"As expected: {words}" for words in found), "")
 
 
@@ -143,7 +145,9 @@ def summary(judged: Mapping[str, Judged]) -> tuple[str, str]:
     shown = [row for row in rows if row.name not in HOUSEKEEPING or row.name in odd]
     if stopped and rows[0] not in shown:
         shown = [rows[0], *shown]  # expected, and still what the run ended with
-    parts = [f"{say(r)} until then" if stopped and r.verdict == VALID else say(r) for r in shown]
+    parts = [
+        f"{say(r)} until then" if stopped and r.verdict == Verdict.VALID else say(r) for r in shown
+    ]
     words = "; ".join(parts) or PASSED
     tones = {row.tone for row in rows}
     return words[:1].upper() + words[1:], "bad" if "bad" in tones else max(tones)

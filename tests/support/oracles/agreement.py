@@ -33,7 +33,7 @@ from weaklink.checker.linearizability.search.native.tables import Steps, states_
 from weaklink.checker.linearizability.search.stack_dag import all_stacks
 from weaklink.checker.models.base import Model, freeze, tag
 from weaklink.checker.models.collections import Stack
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 
@@ -78,7 +78,7 @@ def judge(named: Any, history: History, thorough: bool = True) -> Judged:
     """Ask all. `named` is a model as it is registered; `thorough` also asks the bare model and
     whether the violating prefix is the shortest."""
     valid = linearizability.is_linearizable(named, history)
-    verdict = VALID if _is_valid_by_key(named, history, valid) else INVALID
+    verdict = Verdict.VALID if _is_valid_by_key(named, history, valid) else Verdict.INVALID
     result = Linearizable(named).check(history, Unlimited())
     by = {f"check: {name}": Said(valid) for name in result.data.get("algorithms", ())}
     if result.verdict != verdict:

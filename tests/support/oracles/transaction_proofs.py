@@ -24,8 +24,8 @@ from weaklink.checker.transactions.isolation_levels import (
     Level,
 )
 from weaklink.checker.transactions.reads_from import BREAKS, Observed
-from weaklink.checker.transactions.solver import Verdict, judge
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.checker.transactions.solver import LevelResult, judge
+from weaklink.harness.contracts.checker import Verdict
 
 GIVEN = {"wr", "session", "time"}
 Point = tuple[int, int]  # a transaction, 0 for its start or 1 for its end
@@ -33,15 +33,15 @@ Point = tuple[int, int]  # a transaction, 0 for its start or 1 for its end
 
 def right(
     txns: Sequence[Transaction], observed: Observed, level: Level, names: Sequence[Any] = ()
-) -> Verdict:
+) -> LevelResult:
     """The engine's verdict, which is shown to be right by itself."""
     verdict = judge(observed, level, Unlimited())
-    if verdict.verdict == VALID:
+    if verdict.verdict == Verdict.VALID:
         assert replays(txns, level, verdict.order.tolist())
     elif verdict.flaw is not None:
         assert verdict.flaw.name in BREAKS
     else:
-        assert verdict.verdict == INVALID and verdict.proof is not None
+        assert verdict.verdict == Verdict.INVALID and verdict.proof is not None
         Proven(txns, level, names).check(verdict.proof)
     return verdict
 

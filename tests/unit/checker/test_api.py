@@ -11,7 +11,7 @@ import pytest
 from tests.support.builders.histories import merged, ok
 from weaklink import Counter, History, Kv, Register, UniqueIds, check
 from weaklink.harness.base.errors import HistoryError, UserError
-from weaklink.harness.contracts.checker import UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.op import Op
 
 
@@ -26,7 +26,7 @@ def answered(start: float, end: float, process: int, f: str, value: Any, answer:
 
 @pytest.mark.parametrize("limit", ["1GB", "500 mb", 1 << 30, 2e9])
 def test_memory_is_a_number_of_bytes_or_a_size(limit: Any) -> None:
-    assert check(written(), Register(), memory_limit=limit).verdict == VALID
+    assert check(written(), Register(), memory_limit=limit).verdict == Verdict.VALID
 
 
 @pytest.mark.parametrize("limit", ["1 parsec", 0, -1, None, True, math.nan, math.inf])
@@ -57,7 +57,7 @@ def test_what_is_no_history_is_said_to_be_none(history: Any) -> None:
 def test_an_answer_that_is_no_id_means_nothing(answer: Any) -> None:
     rows = [answered(2 * i, 2 * i + 1, i, "generate", None, answer) for i in range(2)]
     result = check(merged(*rows), UniqueIds())
-    assert result.verdict == UNKNOWN
+    assert result.verdict == Verdict.UNKNOWN
     assert result.cause == f"operation 0: a generate is answered an id, not {answer!r}"
 
 
@@ -66,7 +66,7 @@ def test_an_answer_that_is_no_id_means_nothing(answer: Any) -> None:
 def test_an_amount_that_is_no_number_means_nothing(model: Any, amount: Any) -> None:
     rows = answered(0, 1, 0, "increment", amount, None), ok(2, 3, 0, "read", 3)
     result = check(merged(*rows), model())
-    assert result.verdict == UNKNOWN
+    assert result.verdict == Verdict.UNKNOWN
     assert result.cause == f"operation 0: an increment takes a number, not {amount!r}"
 
 
@@ -85,7 +85,7 @@ def test_what_is_too_large_for_floating_point_is_infinite_there(model: Any, sign
         answered(4, 5, 0, "increment", -huge, None),
         ok(6, 7, 0, "read", sign * math.inf),
     ]
-    assert check(merged(*rows), model()).verdict == VALID
+    assert check(merged(*rows), model()).verdict == Verdict.VALID
     rows[-1] = ok(6, 7, 0, "read", 1.5)
     assert check(merged(*rows), model()).verdict == "invalid"
 

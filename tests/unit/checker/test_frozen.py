@@ -29,7 +29,7 @@ from weaklink import MODELS, Linearizable, Transactions
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.write_matching import Witness
-from weaklink.harness.contracts.checker import INVALID, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.store.history_loader import load
 
@@ -115,8 +115,8 @@ def test_recorded_histories_are_judged_right_and_as_they_were(request: Any) -> N
     results = [judge(MODELS[row["model"]](), load(TABLE.parent / row["file"])) for row in rows]
     for row, result in zip(rows, results, strict=True):
         assert result.verdict == row["verdict"], (row["file"], result.cause)
-        assert (result.cause is None) == (result.verdict == VALID)
-        assert bool(result.anomalies) == (result.verdict == INVALID)
+        assert (result.cause is None) == (result.verdict == Verdict.VALID)
+        assert bool(result.anomalies) == (result.verdict == Verdict.INVALID)
     compare("recorded", results, request)
 
 
@@ -133,7 +133,7 @@ def compare(kind: str, results: Iterable[Result], request: pytest.FixtureRequest
 
 def sign(result: Result) -> str:
     """One character: the verdict, or how many operations explain why it is invalid."""
-    if result.verdict != INVALID:
-        return "." if result.verdict == VALID else "?"
+    if result.verdict != Verdict.INVALID:
+        return "." if result.verdict == Verdict.VALID else "?"
     size = len(result.anomalies[0].core)
     return (digits + ascii_lowercase)[size] if size < 36 else "+"

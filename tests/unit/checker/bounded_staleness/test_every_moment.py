@@ -10,7 +10,7 @@ from tests.support.oracles.bounded_staleness import Dice, is_right
 from tests.support.seeds import Seeds
 from weaklink import BoundedStaleness
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 
 
 @pytest.mark.parametrize("kind", ["register", "cas-register", "list", "counter"])
@@ -25,5 +25,5 @@ def test_checker_agrees_with_trying_every_moment(kind: str, seeds: Seeds) -> Non
         bad += not expected
         result = BoundedStaleness(bound=bound, versions=versions).check(history, Unlimited())
         where = f"{bound} {versions} {history.ops} {result.cause}"
-        assert result.verdict == (VALID if expected else INVALID), where
+        assert result.verdict == (Verdict.VALID if expected else Verdict.INVALID), where
     assert 0.15 < bad / seeds.cases < 0.85

@@ -24,7 +24,7 @@ from tests.support.oracles.certificate import verify
 from tests.support.seeds import Seeds
 from weaklink import CasRegister, Linearizable, Register, check
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.op import INFO, OK
 
 
@@ -60,7 +60,7 @@ def test_every_generated_history_is_certified_and_judged_as_certified(seeds: See
         assert len(made.done) == shape.ops
         assert any(op.type == INFO for op in made.done) == bool(shape.unknown), shape
         result = check(made.history(), CasRegister, explain=False)
-        assert result.verdict == (INVALID if shape.bad else VALID), shape
+        assert result.verdict == (Verdict.INVALID if shape.bad else Verdict.VALID), shape
 
 
 @mock.patch("weaklink.checker.base.jit.MODE", "always")  # Python alone gives up on these trials

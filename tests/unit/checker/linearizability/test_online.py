@@ -19,7 +19,7 @@ from weaklink import MODELS, CasRegister, Kv, Linearizable, check
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.linearizability import online
 from weaklink.checker.linearizability.online import Online
-from weaklink.harness.contracts.checker import INVALID, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, INVOKE, Op
 
@@ -70,13 +70,13 @@ def test_the_alarm_is_at_the_completion_that_ends_the_shortest_violating_prefix(
         history = one_by_one(linearizability.Dice(rng, model, name).history())
         judge = fed(history, model)
         whole = strictly(history.ops, model)
-        assert (judge.alarm is not None) == (whole.verdict == INVALID), history.ops
+        assert (judge.alarm is not None) == (whole.verdict == Verdict.INVALID), history.ops
         if judge.alarm is not None:
             alarms += 1
             until = [op for op in history if op.time <= judge.alarm.time]
             before = [op for op in history if op.time < judge.alarm.time]
-            assert strictly(until, model).verdict == INVALID
-            assert strictly(before, model).verdict != INVALID
+            assert strictly(until, model).verdict == Verdict.INVALID
+            assert strictly(before, model).verdict != Verdict.INVALID
     assert alarms > seeds.cases / 10
 
 
@@ -86,7 +86,7 @@ def test_there_is_no_alarm_where_only_equal_times_excuse_an_answer(name: str, se
     for seed in seeds(30):
         rng = random.Random(f"online/equal/{name}/{seed}")
         history = linearizability.Dice(rng, model, name).history()
-        is_wrong = strictly(history.ops, model).verdict == INVALID
+        is_wrong = strictly(history.ops, model).verdict == Verdict.INVALID
         assert (fed(history, model).alarm is not None) == is_wrong, history.ops
 
 
@@ -94,7 +94,7 @@ def test_a_write_called_when_it_is_read_counts_as_called_before() -> None:
     read = [(0, 0, "invoke", "read", None), (1, 0, "ok", "read", 5)]
     write = [(1, 1, "invoke", "write", 5), (2, 1, "ok", "write", 5)]
     history = h(*read, *write)
-    assert check(history, CasRegister()).verdict == VALID
+    assert check(history, CasRegister()).verdict == Verdict.VALID
     assert fed(history, CasRegister()).alarm is None
 
 
@@ -134,7 +134,7 @@ def test_a_process_apart_raises_the_same_alarm_and_ends() -> None:
 
 def test_a_valid_history_raises_none() -> None:
     history = merged(ok(0, 1, 0, "write", 1), ok(2, 3, 1, "read", 1))
-    assert check(history, CasRegister).verdict == VALID
+    assert check(history, CasRegister).verdict == Verdict.VALID
     assert fed(history, CasRegister()).alarm is None
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
@@ -25,7 +25,7 @@ def valid(seeds: Iterator[int], what: str) -> Iterator[tuple[random.Random, Any,
         name = rng.choice(NAMES)
         model = MODELS[name]()
         history = linearizability.Dice(rng, model, name).history(20)
-        if check(history, model).verdict == VALID:
+        if check(history, model).verdict == Verdict.VALID:
             yield rng, model, history
 
 
@@ -44,7 +44,7 @@ def test_forgetting_an_answer_never_accuses(seeds: Seeds) -> None:
             for i, op in enumerate(history.ops)
             if i != lost
         ]
-        assert check(History(ops), model).verdict == VALID, (lost, history.ops)
+        assert check(History(ops), model).verdict == Verdict.VALID, (lost, history.ops)
         tried += 1
     assert tried > seeds.cases / 8
 
@@ -54,7 +54,7 @@ def test_what_was_recorded_up_to_some_time_of_a_legal_history_is_legal(seeds: Se
     for rng, model, history in valid(seeds(150), "until"):
         end = rng.randint(-1, history.end)
         before = [op for op in history.ops if op.time <= end]
-        assert check(History(before), model).verdict == VALID, (end, history.ops)
+        assert check(History(before), model).verdict == Verdict.VALID, (end, history.ops)
         tried += 1
     assert tried > seeds.cases / 6
 
@@ -62,8 +62,8 @@ def test_what_was_recorded_up_to_some_time_of_a_legal_history_is_legal(seeds: Se
 def test_read_may_return_what_is_written_at_that_same_time_further_down_the_file() -> None:
     read = (Op(0, 0, 0, INVOKE, "read"), Op(1, 0, 0, OK, "read", 0))
     write = (Op(2, 0, 1, INVOKE, "write", 0), Op(3, 1, 1, OK, "write", 0))
-    assert check(History([*read, *write]), "register").verdict == VALID
-    assert check(History(read), "register").verdict == INVALID
+    assert check(History([*read, *write]), "register").verdict == Verdict.VALID
+    assert check(History(read), "register").verdict == Verdict.INVALID
 
 
 def test_later_returns_never_accuse(seeds: Seeds) -> None:
@@ -77,7 +77,7 @@ def test_later_returns_never_accuse(seeds: Seeds) -> None:
             replace(op, process=process[i], time=op.time if op.type == INVOKE else op.time + 3)
             for i, op in enumerate(history.ops)
         ]
-        assert check(History(ops), model).verdict == VALID, history.ops
+        assert check(History(ops), model).verdict == Verdict.VALID, history.ops
         tried += 1
     assert tried > seeds.cases / 6
 
@@ -124,4 +124,4 @@ def test_what_was_really_done_is_never_accused(seeds: Seeds) -> None:
         rng = random.Random(seed)
         history = really_done(rng, rng.randint(2, 12), 150, rng.choice((0.0, 0.02, 0.1)))
         result = check(history, "cas-register", time_limit=20)
-        assert result.verdict == VALID, result.cause
+        assert result.verdict == Verdict.VALID, result.cause

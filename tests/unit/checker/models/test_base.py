@@ -17,7 +17,7 @@ from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, Model, check
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli import main
 from weaklink.harness.cli.commands.check import workloads
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import dump_jsonl
 from weaklink.harness.history.op import fail, invoke, ok as answer
 
@@ -53,23 +53,30 @@ PLENTY = [ok(0, 1, 0, "deposit", 10), ok(2, 5, 1, "withdraw", 7)]
 
 @pytest.mark.parametrize("name", ["account:Account", "account:Told"])
 def test_the_example_judges_an_account(account: Path, name: str) -> None:
-    assert check(merged(*PLENTY, balance(3, 4, 10)), name).verdict == VALID
-    assert check(merged(*PLENTY, balance(3, 4, 3)), name).verdict == VALID
-    assert check(merged(*PLENTY, balance(6, 7, 10)), name).verdict == INVALID
-    assert check(merged(*PLENTY, ok(6, 7, 2, "withdraw", 4)), name).verdict == INVALID
-    assert check(merged(*PLENTY, lost(6, 2, "deposit", 1), balance(8, 9, 4)), name).verdict == VALID
+    assert check(merged(*PLENTY, balance(3, 4, 10)), name).verdict == Verdict.VALID
+    assert check(merged(*PLENTY, balance(3, 4, 3)), name).verdict == Verdict.VALID
+    assert check(merged(*PLENTY, balance(6, 7, 10)), name).verdict == Verdict.INVALID
+    assert check(merged(*PLENTY, ok(6, 7, 2, "withdraw", 4)), name).verdict == Verdict.INVALID
     assert (
-        check(merged(*PLENTY, lost(6, 2, "deposit", 1), balance(8, 9, 5)), name).verdict == INVALID
+        check(merged(*PLENTY, lost(6, 2, "deposit", 1), balance(8, 9, 4)), name).verdict
+        == Verdict.VALID
+    )
+    assert (
+        check(merged(*PLENTY, lost(6, 2, "deposit", 1), balance(8, 9, 5)), name).verdict
+        == Verdict.INVALID
     )
 
 
 def test_what_the_example_says_beside_that_is_used(account: Path) -> None:
     wrong = merged(*PLENTY, refused(6, 7, 2, "overdraft"))
-    assert check(wrong, "account:Account").verdict == VALID
-    assert check(wrong, "account:Told").verdict == INVALID
-    assert check(merged(*PLENTY, refused(6, 7, 2, "busy")), "account:Told").verdict == VALID
+    assert check(wrong, "account:Account").verdict == Verdict.VALID
+    assert check(wrong, "account:Told").verdict == Verdict.INVALID
+    assert check(merged(*PLENTY, refused(6, 7, 2, "busy")), "account:Told").verdict == Verdict.VALID
     odd = check(merged(ok(0, 1, 0, "deposit", "x")), "account:Told")
-    assert (odd.verdict, odd.cause) == (UNKNOWN, "operation 0: a deposit takes an amount, not 'x'")
+    assert (odd.verdict, odd.cause) == (
+        Verdict.UNKNOWN,
+        "operation 0: a deposit takes an amount, not 'x'",
+    )
 
 
 def test_the_command_line_takes_it(account: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -122,12 +129,12 @@ def test_a_model_that_breaks_is_unknown_and_says_where(
 @pytest.mark.parametrize(
     ("first", "after", "verdict"),
     [
-        (0, (True, 1), UNKNOWN),
-        (0, (False, 0), UNKNOWN),
-        ((None, 0), (True, (1, 1)), UNKNOWN),
-        ((None, 0), (True, 1), VALID),
-        ((True, 0), (False, 1), VALID),
-        (0, (1, 1), VALID),
+        (0, (True, 1), Verdict.UNKNOWN),
+        (0, (False, 0), Verdict.UNKNOWN),
+        ((None, 0), (True, (1, 1)), Verdict.UNKNOWN),
+        ((None, 0), (True, 1), Verdict.VALID),
+        ((True, 0), (False, 1), Verdict.VALID),
+        (0, (1, 1), Verdict.VALID),
     ],
 )
 def test_a_step_that_returns_whether_it_is_legal_and_a_state_is_told_so(
@@ -144,7 +151,7 @@ def test_a_step_that_returns_whether_it_is_legal_and_a_state_is_told_so(
 
     found = check(merged(*PLENTY), Pairs())
     assert found.verdict == verdict
-    assert ("should return the state alone" in str(found.cause)) == (verdict == UNKNOWN)
+    assert ("should return the state alone" in str(found.cause)) == (verdict == Verdict.UNKNOWN)
 
 
 class Bank:
@@ -200,7 +207,7 @@ def test_a_model_that_does_not_know_unseen_answers_is_still_explained() -> None:
 
     history = merged(ok(0, 5, 0, "double", 2), ok(1, 9, 1, "double", 3), ok(2, 20, 2, "double", 4))
     result = check(history, Doubled())
-    assert result.verdict == INVALID and result.anomalies
+    assert result.verdict == Verdict.INVALID and result.anomalies
 
 
 def test_a_misspelt_member_is_an_error_and_a_helper_is_none() -> None:
@@ -234,7 +241,7 @@ def test_a_plain_model_may_take_its_members_from_another() -> None:
             return getattr(MODELS["cas-register"](1), name)
 
     cas = invoke("cas", [1, 2], process=0)
-    assert check([cas, fail(cas, "precondition-failed")], Borrowing()).verdict == INVALID
+    assert check([cas, fail(cas, "precondition-failed")], Borrowing()).verdict == Verdict.INVALID
 
 
 class Five:
@@ -256,11 +263,11 @@ class Five:
 )
 def test_members_may_be_plain(bases: tuple[type, ...], members: dict[str, Any]) -> None:
     read = invoke("read", process=0, key="k")
-    for seen, verdict in ((5, VALID), (6, INVALID)):
+    for seen, verdict in ((5, Verdict.VALID), (6, Verdict.INVALID)):
         history = [read, answer(read, seen)]
         assert check(history, type("Own", bases, members)).verdict == verdict
 
 
 def test_a_member_of_a_plain_model_that_is_none_is_not_there() -> None:
     model = type("Own", (Five,), dict.fromkeys(("of", "kind", "lands", "unfit", "show")))
-    assert check(merged(ok(0, 5, 0, "read", 6)), model).verdict == INVALID
+    assert check(merged(ok(0, 5, 0, "read", 6)), model).verdict == Verdict.INVALID

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.builders.histories import lost, merged, ok
 from weaklink import UNKNOWN, FifoQueue, PriorityQueue, Set, Stack, check
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN as UNSURE, VALID
+from weaklink.harness.contracts.checker import Verdict
 
 E: Any = None
 
@@ -66,15 +66,15 @@ def test_a_set_holds_an_element_once() -> None:
 def test_a_refusal_because_it_was_empty_says_so() -> None:
     put = ok(0, 1, 0, "enqueue", 7)
     asked = (2, 1, "invoke", "dequeue", None)
-    for error, verdict in (("empty", INVALID), ("busy", VALID)):
+    for error, verdict in (("empty", Verdict.INVALID), ("busy", Verdict.VALID)):
         refused = [asked, (3, 1, "fail", "dequeue", None, {"error": error})]
         assert check(merged(put, refused), "fifo-queue").verdict == verdict
 
 
 def test_a_refused_add_says_that_the_element_was_there() -> None:
     refused = [(0, 0, "invoke", "add", 1), (1, 0, "fail", "add", 1, {"error": "present"})]
-    assert check(merged(refused), "set").verdict == INVALID
-    assert check(merged(lost(0, 1, "add", 1), refused), "set").verdict == VALID
+    assert check(merged(refused), "set").verdict == Verdict.INVALID
+    assert check(merged(lost(0, 1, "add", 1), refused), "set").verdict == Verdict.VALID
 
 
 @pytest.mark.parametrize(
@@ -88,5 +88,5 @@ def test_a_refused_add_says_that_the_element_was_there() -> None:
 )
 def test_what_means_nothing_is_unknown_and_says_why(model: str, row: list[Any]) -> None:
     result = check(merged(row), model)
-    assert result.verdict == UNSURE
+    assert result.verdict == Verdict.UNKNOWN
     assert result.cause is not None and result.cause.startswith("operation 0: ")

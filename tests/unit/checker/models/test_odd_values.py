@@ -10,7 +10,7 @@ import pytest
 from tests.support.builders.histories import merged
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
-from weaklink.harness.contracts.checker import UNKNOWN
+from weaklink.harness.contracts.checker import Verdict
 
 TXN = [["r", "x", None], ["w", "y", 1]]
 PLAIN = [None, True, 0, -1, 2, 10**30, 1.5, float("nan"), float("inf"), "", "x"]
@@ -41,4 +41,4 @@ def test_odd_values_come_to_a_verdict(name: str, seeds: Seeds) -> None:
     for seed in seeds(30):
         rng = random.Random(seed)
         result = check(merged(*odd(rng, MODELS[name]())), name)
-        assert result.verdict != UNKNOWN or result.cause, seed
+        assert result.verdict != Verdict.UNKNOWN or result.cause, seed

@@ -11,7 +11,7 @@ from weaklink import (
 )
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness.analysis.outages import Outage, longest
-from weaklink.harness.contracts.checker import INVALID, VALID, Checker, Result
+from weaklink.harness.contracts.checker import Checker, Result, Verdict
 from weaklink.harness.history.history import History
 
 
@@ -33,7 +33,7 @@ def test_availability_measures_the_longest_wait_and_the_recovery() -> None:
         ok(500, 501, 0, "read", 1),
     )
     result = judge(Availability(), history)
-    assert result.verdict == VALID
+    assert result.verdict == Verdict.VALID
     assert (result.data["longest_ns"], result.data["longest_from_ns"]) == (63 * MS, 12 * MS)
     assert result.data["recovery"] == [
         {
@@ -99,11 +99,11 @@ def test_the_longest_outages_found_by_search_are_those_found_by_looking_at_all()
 def test_availability_has_a_limit_if_asked() -> None:
     history = merged(ok(0, 1, 0, "read", 1), ok(2, 900, 0, "read", 1))
     result = judge(Availability(limit="500ms"), history)
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert result.cause == (
         "no operation was answered ok for 898 ms from 2 ms on; the limit is 500 ms"
     )
-    assert judge(Availability(limit=1), history).verdict == VALID
+    assert judge(Availability(limit=1), history).verdict == Verdict.VALID
 
 
 def test_a_system_that_stops_serving_for_good_is_not_available() -> None:
@@ -115,22 +115,29 @@ def test_a_system_that_stops_serving_for_good_is_not_available() -> None:
     refused = [fails(at, at + 9, 0, "read", "timeout") for at in range(1000, 9000, 100)]
     for faults, why in ((cut, "the last fault was over at 2 s"), ([], "there was no fault")):
         result = judge(Availability(), merged(*served, *refused, *faults))
-        assert result.verdict == INVALID
+        assert result.verdict == Verdict.INVALID
         assert result.cause == f"no operation was answered ok after 909 ms, though {why}"
     for later in (
         ok(9000, 9001, 0, "read", 1),
         fault(9000, "start-partition", fault="partition", state="installed"),
     ):
-        assert judge(Availability(), merged(*served, *refused, *cut, later)).verdict == VALID
+        assert (
+            judge(Availability(), merged(*served, *refused, *cut, later)).verdict == Verdict.VALID
+        )
     strange = [ok(0, 1, 0, "txn", 7), fails(6000, 6001, 0, "txn", "timeout")]  # somebody's own
-    assert judge(Availability(), merged(*strange)).verdict == VALID
+    assert judge(Availability(), merged(*strange)).verdict == Verdict.VALID
     only = [ok(at, at + 1, 0, "read", 1, node=node) for at, node in ((0, "n1"), (2, "n2"))]
     at_one = [
         [(at, 0, "invoke", "read", None, {"node": "n1"}), (at + 9, 0, "fail", "read", None)]
         for at in range(1000, 9000, 100)
     ]
-    assert judge(Availability(), merged(*only, *at_one)).verdict == VALID  # n2 was not asked
-    assert judge(Availability(recovery=20_000 * MS), merged(*served, *refused)).verdict == VALID
+    assert (
+        judge(Availability(), merged(*only, *at_one)).verdict == Verdict.VALID
+    )  # n2 was not asked
+    assert (
+        judge(Availability(recovery=20_000 * MS), merged(*served, *refused)).verdict
+        == Verdict.VALID
+    )
 
 
 def test_a_wait_that_never_ended_counts_and_idle_time_does_not() -> None:

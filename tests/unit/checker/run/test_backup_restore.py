@@ -14,7 +14,7 @@ from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.etcd.revisions import Revisions
 from weaklink.checker.run.backup_restore import Branched, branches
 from weaklink.checker.run.lost_writes import Lost
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 
 
@@ -36,14 +36,14 @@ def verdict(history: History) -> str:
 @pytest.mark.parametrize(
     ("written", "read", "expected"),
     [
-        ((14, 15), 1, VALID),  # after the backup, and lost
-        ((14, 15), 2, INVALID),  # after the backup, and still there
-        ((11, 15), 1, VALID),  # while it was taken: either way
-        ((11, 15), 2, VALID),
-        ((5, 6), 1, INVALID),  # before it
-        ((5, 6), 2, VALID),
-        ((18, 21), 2, VALID),  # while it was restored: perhaps by those who came after
-        ((25, 26), 1, INVALID),  # after all
+        ((14, 15), 1, Verdict.VALID),  # after the backup, and lost
+        ((14, 15), 2, Verdict.INVALID),  # after the backup, and still there
+        ((11, 15), 1, Verdict.VALID),  # while it was taken: either way
+        ((11, 15), 2, Verdict.VALID),
+        ((5, 6), 1, Verdict.INVALID),  # before it
+        ((5, 6), 2, Verdict.VALID),
+        ((18, 21), 2, Verdict.VALID),  # while it was restored: perhaps by those who came after
+        ((25, 26), 1, Verdict.INVALID),  # after all
     ],
 )
 def test_what_a_restore_may_undo(written: tuple[int, int], read: int, expected: str) -> None:
@@ -55,12 +55,12 @@ def test_what_a_restore_may_undo(written: tuple[int, int], read: int, expected: 
 
 def test_what_was_wrong_before_the_restore_stays_wrong() -> None:
     wrong = merged(ok(13, 14, 0, "write", 1), ok(15, 16, 1, "read", None), BACKUP, RESTORE)
-    assert verdict(wrong) == INVALID
+    assert verdict(wrong) == Verdict.INVALID
 
 
 def test_history_without_a_restore_is_left_alone() -> None:
     history = merged(ok(0, 1, 0, "write", 1), BACKUP, ok(30, 31, 1, "read", None))
-    assert len([*branches(history)]) == 1 and verdict(history) == INVALID
+    assert len([*branches(history)]) == 1 and verdict(history) == Verdict.INVALID
 
 
 def test_final_reads_need_only_what_the_backup_had() -> None:
@@ -70,7 +70,7 @@ def test_final_reads_need_only_what_the_backup_had() -> None:
         history = merged(*adds, BACKUP, RESTORE, ok(30, 31, 1, "elements", there, key=1))
         return Branched(Lost(), at_the_end=True).check(history, Unlimited()).verdict
 
-    assert (check([1]), check([2])) == (VALID, INVALID)
+    assert (check([1]), check([2])) == (Verdict.VALID, Verdict.INVALID)
 
 
 def store(rng: Random, *, forgets: bool) -> History:
@@ -104,9 +104,9 @@ def store(rng: Random, *, forgets: bool) -> History:
 def test_only_a_backup_of_all_that_was_acknowledged_is_right(seeds: Seeds) -> None:
     found = set()
     for seed in seeds(30):
-        assert verdict(store(Random(seed), forgets=False)) == VALID
+        assert verdict(store(Random(seed), forgets=False)) == Verdict.VALID
         found.add(verdict(store(Random(seed), forgets=True)))
-    assert INVALID in found
+    assert Verdict.INVALID in found
 
 
 def revisions(*lines: tuple[str, Any, int]) -> Any:
@@ -121,10 +121,10 @@ def revisions(*lines: tuple[str, Any, int]) -> Any:
 
 
 def test_revision_stands_for_one_value() -> None:
-    assert revisions(("write", 1, 7), ("read", 1, 7), ("cas", [1, 2], 8)).verdict == VALID
+    assert revisions(("write", 1, 7), ("read", 1, 7), ("cas", [1, 2], 8)).verdict == Verdict.VALID
     found = revisions(("write", 1, 7), ("cas", [1, 2], 8), ("write", 3, 8), ("read", 3, 8))
-    assert found.verdict == INVALID and found.data["broken"] == {"revision given twice": 1}
+    assert found.verdict == Verdict.INVALID and found.data["broken"] == {"revision given twice": 1}
     assert found.cause == (
         "revision given twice: revision 8 of key 1 was 2 to process 1, and is 3 to process 2"
     )
-    assert revisions(("read", None, 0)).verdict == UNKNOWN
+    assert revisions(("read", None, 0)).verdict == Verdict.UNKNOWN

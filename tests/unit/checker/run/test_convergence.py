@@ -11,7 +11,7 @@ from weaklink import (
     Convergence,
 )
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Checker, Result
+from weaklink.harness.contracts.checker import Checker, Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import Dump
 
@@ -27,15 +27,15 @@ def dump(digest: str) -> Dump:
 @pytest.mark.parametrize(
     ("dumps", "verdict", "cause"),
     [
-        ({"n1": "a", "n2": "a"}, VALID, None),
+        ({"n1": "a", "n2": "a"}, Verdict.VALID, None),
         (
             {"n1": "a", "n2": "b", "n3": "b"},
-            INVALID,
+            Verdict.INVALID,
             "nodes hold different states at the end: [n2 n3] | [n1]",
         ),
-        ({"n1": "a"}, UNKNOWN, "only n1 said what it holds at the end"),
-        ({}, UNKNOWN, "no node said what it holds at the end"),
-        ({"n1": "a", "n3": "a"}, UNKNOWN, "n2 did not say what it holds at the end"),
+        ({"n1": "a"}, Verdict.UNKNOWN, "only n1 said what it holds at the end"),
+        ({}, Verdict.UNKNOWN, "no node said what it holds at the end"),
+        ({"n1": "a", "n3": "a"}, Verdict.UNKNOWN, "n2 did not say what it holds at the end"),
     ],
 )
 def test_convergence(dumps: dict[str, str], verdict: str, cause: str | None) -> None:
@@ -54,10 +54,13 @@ def test_a_node_that_is_behind_is_unknown_and_one_that_went_elsewhere_is_invalid
         result = judge(Convergence(["n1", "n2", "n3"]), history)
         return result.verdict, result.cause
 
-    assert verdict(Dump([1], None, "b")) == (UNKNOWN, "n3 has 1 of 3 log entries at the end")
-    assert verdict(Dump([2], None, "b"))[0] == INVALID
-    assert verdict(Dump([1, 2, 3], None, "b"))[0] == INVALID
-    assert verdict(Dump([1, 2], None, "a")) == (VALID, None)  # the last one changed nothing
+    assert verdict(Dump([1], None, "b")) == (
+        Verdict.UNKNOWN,
+        "n3 has 1 of 3 log entries at the end",
+    )
+    assert verdict(Dump([2], None, "b"))[0] == Verdict.INVALID
+    assert verdict(Dump([1, 2, 3], None, "b"))[0] == Verdict.INVALID
+    assert verdict(Dump([1, 2], None, "a")) == (Verdict.VALID, None)  # the last one changed nothing
 
 
 @pytest.mark.parametrize(
@@ -80,8 +83,8 @@ def test_nodes_of_different_groups_need_not_hold_the_same() -> None:
         held = {f"n{i + 1}": Dump([1], None, f"d{i}", g) for i, g in enumerate(groups)}
         return judge(Convergence(list(held)), h(dumps=held)).verdict
 
-    assert verdict("a", "b", "n3") == VALID
-    assert verdict("a", "b", "a") == INVALID
+    assert verdict("a", "b", "n3") == Verdict.VALID
+    assert verdict("a", "b", "a") == Verdict.INVALID
 
 
 def lines(first: int, last: int) -> list[dict[str, int]]:
@@ -97,18 +100,18 @@ def test_a_node_is_behind_by_its_index_where_a_snapshot_stands_for_what_others_h
         result = judge(Convergence(["n1", "n2", "n3"]), history)
         return result.verdict, result.cause
 
-    assert verdict([]) == (UNKNOWN, "n3 has 0 of 102 log entries at the end")
-    assert verdict(lines(60, 90)) == (UNKNOWN, "n3 has 90 of 102 log entries at the end")
-    assert verdict(lines(1, 101)) == (UNKNOWN, "n3 has 101 of 102 log entries at the end")
+    assert verdict([]) == (Verdict.UNKNOWN, "n3 has 0 of 102 log entries at the end")
+    assert verdict(lines(60, 90)) == (Verdict.UNKNOWN, "n3 has 90 of 102 log entries at the end")
+    assert verdict(lines(1, 101)) == (Verdict.UNKNOWN, "n3 has 101 of 102 log entries at the end")
     began = {"index": 101, "term": 1, "type": "snapshot"}
-    assert verdict([began]) == (UNKNOWN, "n3 has 101 of 102 log entries at the end")
-    assert verdict([{**began, "index": 102}])[0] == INVALID
-    assert verdict(lines(60, 102))[0] == INVALID
-    assert verdict([*lines(60, 100), {"index": 101, "term": 2}])[0] == INVALID
+    assert verdict([began]) == (Verdict.UNKNOWN, "n3 has 101 of 102 log entries at the end")
+    assert verdict([{**began, "index": 102}])[0] == Verdict.INVALID
+    assert verdict(lines(60, 102))[0] == Verdict.INVALID
+    assert verdict([*lines(60, 100), {"index": 101, "term": 2}])[0] == Verdict.INVALID
 
 
 def test_a_single_node_agrees_with_itself_where_no_other_was_to_be() -> None:
     history = h(*ok(0, 1, 0, "read", 1, node="n1"), dumps={"n1": dump("a")})
-    assert judge(Convergence(["n1"]), history).verdict == VALID
-    assert judge(Convergence(["n1", "n2"]), history).verdict == UNKNOWN
-    assert judge(Convergence(), h(dumps={})).verdict == UNKNOWN
+    assert judge(Convergence(["n1"]), history).verdict == Verdict.VALID
+    assert judge(Convergence(["n1", "n2"]), history).verdict == Verdict.UNKNOWN
+    assert judge(Convergence(), h(dumps={})).verdict == Verdict.UNKNOWN

@@ -12,7 +12,7 @@ from weaklink import (
 )
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness.analysis.fault_intervals import intervals
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Checker, Result
+from weaklink.harness.contracts.checker import Checker, Result, Verdict
 from weaklink.harness.history.history import History
 
 
@@ -31,9 +31,9 @@ def cut(start: float, end: float, package: str = "", **proof: int) -> list[Any]:
 def test_faults_that_happened_are_valid_with_their_figures() -> None:
     history = merged(cut(0, 10, dropped=3), cut(20, 30, dropped=4))
     assert judge(Faults(), history) == Result(
-        VALID, None, {"partition": {"asked": 2, "installed": 2, "dropped": 7}}
+        Verdict.VALID, None, {"partition": {"asked": 2, "installed": 2, "dropped": 7}}
     )
-    assert judge(Faults(), merged(ok(0, 1, 0, "read", 1))).verdict == VALID
+    assert judge(Faults(), merged(ok(0, 1, 0, "read", 1))).verdict == Verdict.VALID
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_faults_that_happened_are_valid_with_their_figures() -> None:
 )
 def test_faults_that_never_took_hold_are_unknown(rows: list[Any], cause: str) -> None:
     result = judge(Faults(), merged(rows))
-    assert (result.verdict, result.cause) == (UNKNOWN, cause)
+    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, cause)
 
 
 def test_kills_and_pauses_are_proved_where_they_start() -> None:
@@ -84,12 +84,12 @@ def test_kills_and_pauses_are_proved_where_they_start() -> None:
         *fault(2, "kill", fault="kill", state="installed", targets=["n1"], proof={"signal": 9}),
         *fault(9, "pause", fault="pause", state="installed", targets=["n2"]),
     ]
-    assert judge(Faults(), merged(rows)).verdict == VALID
+    assert judge(Faults(), merged(rows)).verdict == Verdict.VALID
 
 
 def test_a_kind_that_was_expected_and_never_asked_for_is_unknown() -> None:
     result = judge(Faults(["kill"]), merged(cut(0, 10, dropped=1)))
-    assert (result.verdict, result.cause) == (UNKNOWN, "no kill was ever asked for")
+    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "no kill was ever asked for")
 
 
 def test_bands_overlap_by_package_and_run_to_the_end() -> None:

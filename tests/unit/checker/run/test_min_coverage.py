@@ -14,7 +14,7 @@ from weaklink import (
     Required,
 )
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Checker, Result
+from weaklink.harness.contracts.checker import Checker, Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Require
 
@@ -44,7 +44,7 @@ def required(history: History, **require: int) -> Result:
 
 
 def test_enough_evidence_is_valid() -> None:
-    assert required(merged(*evidence(10, {"n1": 9, "n2": 1}))).verdict == VALID
+    assert required(merged(*evidence(10, {"n1": 9, "n2": 1}))).verdict == Verdict.VALID
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_enough_evidence_is_valid() -> None:
 )  # fmt: skip
 def test_too_little_evidence_is_unknown(parts: list[Any], lack: str) -> None:
     result = required(merged(*parts))
-    assert (result.verdict, result.cause) == (UNKNOWN, f"too little observed: {lack}")
+    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, f"too little observed: {lack}")
 
 
 def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:
@@ -84,21 +84,21 @@ def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:
         *fault(45, "start-partition", state="installed", **cut_off),
         *fault(80, "stop-partition", state="healed", **cut_off),
     ]
-    assert verdict(kill("n1")) == UNKNOWN
-    assert verdict(kill("n1"), away, ok(46, 48, 0, "read", 1)) == VALID
+    assert verdict(kill("n1")) == Verdict.UNKNOWN
+    assert verdict(kill("n1"), away, ok(46, 48, 0, "read", 1)) == Verdict.VALID
 
 
 def test_operations_during_a_fault_are_evidence_and_none_may_be_asked_for() -> None:
     during = [*evidence(10, {"n1": 9, "n2": 1}), cut(2, 9, dropped=1)]
-    assert required(merged(*during)).verdict == VALID
+    assert required(merged(*during)).verdict == Verdict.VALID
     idle = [*evidence(10, {"n1": 9, "n2": 1}), cut(50, 60, dropped=1)]
-    assert required(merged(*idle), during_faults=0).verdict == VALID
+    assert required(merged(*idle), during_faults=0).verdict == Verdict.VALID
 
 
 def test_invalid_stays_invalid_on_little_evidence() -> None:
-    assert required(merged(ok(0, 1, 0, "read", 9))).verdict == INVALID
+    assert required(merged(ok(0, 1, 0, "read", 9))).verdict == Verdict.INVALID
 
 
 def test_a_system_that_refuses_everything_is_never_valid() -> None:
     history = merged(*(fails(i, i + 0.5, 0, "read", "refused") for i in range(500)))
-    assert required(history).verdict == UNKNOWN
+    assert required(history).verdict == Verdict.UNKNOWN

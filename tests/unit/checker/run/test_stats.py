@@ -10,7 +10,7 @@ from weaklink import (
     Stats,
 )
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import UNKNOWN, VALID, Checker, Result
+from weaklink.harness.contracts.checker import Checker, Result, Verdict
 from weaklink.harness.history.history import History
 
 
@@ -31,7 +31,7 @@ def test_stats_count_by_f_node_and_error() -> None:
         [(6, 0, "invoke", "write", 3)],
     )
     assert judge(Stats(), history) == Result(
-        VALID,
+        Verdict.VALID,
         None,
         {
             "count": 5,
@@ -53,4 +53,4 @@ def test_stats_and_availability_of_a_system_that_refuses_all_are_unknown() -> No
     history = merged(*(fails(i, i + 0.5, 0, "read", "refused") for i in range(50)))
     for it in (Stats(), Availability()):
         result = judge(it, history)
-        assert (result.verdict, result.cause) == (UNKNOWN, "no operation was answered ok")
+        assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "no operation was answered ok")

@@ -31,7 +31,7 @@ from weaklink.checker.transactions.isolation_levels import (
 from weaklink.checker.transactions.micro_ops import parts
 from weaklink.checker.transactions.reads_from import observed
 from weaklink.checker.transactions.solver import judge, judge_all
-from weaklink.harness.contracts.checker import VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
@@ -102,12 +102,16 @@ def agrees(history: History) -> str:
         assert verdict.verdict == verdicts[level].verdict, level.name
         if verdict.proof is not None:
             ProvenLists(transactions(history), level).check(verdict.proof)
-        assert verdict.flaw is not None or verdict.proof is not None or verdict.verdict == VALID
+        assert (
+            verdict.flaw is not None
+            or verdict.proof is not None
+            or verdict.verdict == Verdict.VALID
+        )
     orders = (PLAIN, {}), (SESSION, {"process": True}), (STRONG, {"real_time": True})
     for order, options in orders:
-        is_right = verdicts[Level(SERIALIZABLE, order)].verdict == VALID
+        is_right = verdicts[Level(SERIALIZABLE, order)].verdict == Verdict.VALID
         assert is_right == list_append.holds(history, **options), order
-    is_right = verdicts[Level(SNAPSHOT)].verdict == VALID
+    is_right = verdicts[Level(SNAPSHOT)].verdict == Verdict.VALID
     assert is_right == list_append.snapshots(history)
     return str(judged(history).data["strongest"])
 
@@ -157,7 +161,7 @@ def test_a_correct_database_is_never_accused(seeds: Seeds) -> None:
                 transactional_database.Store, seed, rng.randint(1, 60), profile
             )
         )
-        assert result.verdict == VALID, result.cause
+        assert result.verdict == Verdict.VALID, result.cause
 
 
 @pytest.mark.parametrize(
@@ -194,7 +198,7 @@ def test_a_weak_database_is_called_what_it_is(
         names = result.data["names"].keys()
         named += expected in names
         if held is not None:
-            assert result.data["models"][held] == VALID, result.cause
+            assert result.data["models"][held] == Verdict.VALID, result.cause
         if allowed is not None:
             plain = {name.removesuffix("-realtime").removesuffix("-process") for name in names}
             assert plain <= allowed

@@ -10,7 +10,7 @@ from tests.support.builders.histories import fault, h, merged
 from tests.support.builders.transactions import t, txns
 from weaklink import Transactions
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History
 
 
@@ -164,7 +164,7 @@ CASES: dict[str, tuple[str, str, History]] = {
 def test_each_anomaly_has_its_name_and_the_strongest_model_that_held_is_said(case: str) -> None:
     name, strongest, history = CASES[case]
     result = judge(history)
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert name in result.data["names"]
     assert result.data["strongest"] == strongest
     assert (result.cause or "").startswith(f"{name} (")
@@ -203,7 +203,7 @@ def test_many_readers_of_a_list_and_many_writers_nobody_read() -> None:
         for i in range(300)
     ]
     late = t(600, 10, 11, "rx")
-    assert judge(txns(*readers, *writers)).verdict == VALID
+    assert judge(txns(*readers, *writers)).verdict == Verdict.VALID
     result = judge(txns(*readers, *writers, late))
     assert set(result.data["names"]) == {"G-single-realtime"}
 
@@ -229,28 +229,28 @@ def test_a_correct_history_is_strict_serializable() -> None:
         t(2, 10, 11, "rx12 ry1"),
     )
     result = judge(history)
-    assert (result.verdict, result.cause) == (VALID, None)
+    assert (result.verdict, result.cause) == (Verdict.VALID, None)
     assert result.data["statement"] == "strict serializable"
-    assert set(result.data["models"].values()) == {VALID}
+    assert set(result.data["models"].values()) == {Verdict.VALID}
 
 
 def test_a_transaction_of_unknown_outcome_counts_exactly_if_somebody_saw_it() -> None:
     unseen = txns(t(0, 0, 1, "ax1", "info"), t(1, 2, 3, "rx"))
     late = txns(t(0, 0, 1, "ax1", "open"), t(1, 2, 3, "rx"), t(1, 4, 5, "rx1"))
     back = txns(t(0, 0, 1, "ax1 ay1", "info"), t(1, 2, 3, "rx1"), t(1, 4, 5, "ry"))
-    assert judge(unseen).verdict == judge(late).verdict == VALID
+    assert judge(unseen).verdict == judge(late).verdict == Verdict.VALID
     assert judge(late).data["unknown_but_seen"] == 1
     assert judge(back).data["names"] == {"G-single-process": 1}
 
 
 def test_what_failed_for_certain_may_be_tried_again_with_the_same_element() -> None:
     assert judge(txns(t(0, 0, 1, "ax1", "fail"), t(0, 2, 3, "ax1"), t(1, 4, 5, "rx1"))).verdict == (
-        VALID
+        Verdict.VALID
     )
 
 
 def test_keys_that_nobody_read_accuse_nobody() -> None:
-    assert judge(txns(t(0, 0, 1, "ax1 ay1"), t(1, 0, 1, "ay2 ax2"))).verdict == VALID
+    assert judge(txns(t(0, 0, 1, "ax1 ay1"), t(1, 0, 1, "ay2 ax2"))).verdict == Verdict.VALID
 
 
 def test_a_list_that_ends_with_null_is_explained() -> None:
@@ -270,20 +270,20 @@ def test_true_is_not_one() -> None:
         (4, 0, "invoke", "txn", [["r", "x", None]]),
         (5, 0, "ok", "txn", [["r", "x", [1, True]]]),
     )
-    assert judge(history).verdict == VALID
+    assert judge(history).verdict == Verdict.VALID
 
 
 def test_a_weaker_level_may_be_asked_for() -> None:
     history = CASES["write skew"][2]
-    assert judge(history, level="snapshot isolation").verdict == VALID
-    assert judge(history, level="serializable").verdict == INVALID
+    assert judge(history, level="snapshot isolation").verdict == Verdict.VALID
+    assert judge(history, level="serializable").verdict == Verdict.INVALID
     with pytest.raises(ValueError, match=r"unknown level 'serialisable'.*serializable"):
         Transactions(level="serialisable")
 
 
 def test_of_several_levels_the_verdict_says_which_do_not_hold() -> None:
     result = judge(CASES["write skew"][2], level="snapshot-isolation,serializable")
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert result.data["statement"] == "not serializable, but snapshot isolation"
 
 
@@ -291,7 +291,7 @@ def test_write_skew_that_overlaps_on_a_key_nobody_read_is_no_snapshot_isolation(
     # each misses the other's append, and both append to z: of these one should have been refused
     history = txns(t(0, 0, 9, "rx ay1 az1"), t(1, 0, 9, "ry ax1 az2"))
     result = judge(history, level="snapshot isolation")
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert 'T1 wrote "z" before T2, as T1 read "x" as [], without T2\'s 1' in (result.cause or "")
     assert result.data["strongest"] == "strong prefix"
 
@@ -329,13 +329,13 @@ def test_what_is_no_transaction_over_lists_is_unknown_with_its_line(
         (0, 0, "invoke", "txn", value), (1, 0, "ok", "txn", value if told is None else told)
     )
     result = judge(history)
-    assert result.verdict == UNKNOWN
+    assert result.verdict == Verdict.UNKNOWN
     assert why in (result.cause or "")
     assert (result.cause or "").startswith("line ")
 
 
 def test_an_empty_history_is_strict_serializable() -> None:
-    assert judge(h()).verdict == VALID
+    assert judge(h()).verdict == Verdict.VALID
 
 
 def test_transaction_that_missed_a_write_is_marked_and_not_the_one_that_witnessed_it() -> None:

@@ -16,7 +16,7 @@ from weaklink.checker.transactions.isolation_levels import LEVELS, Level
 from weaklink.checker.transactions.micro_ops import parts
 from weaklink.checker.transactions.reads_from import observed as came
 from weaklink.checker.transactions.solver import judge
-from weaklink.harness.contracts.checker import INVALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.store.history_loader import load
 
 RECORDED = ROOT.parent / "shared/histories/txn"
@@ -43,7 +43,7 @@ def broken(txns: Sequence[Transaction], order: str = "") -> set[str]:
     return {
         level.isolation
         for level in LEVELS
-        if level.order == order and judge(observed, level, Unlimited()).verdict == INVALID
+        if level.order == order and judge(observed, level, Unlimited()).verdict == Verdict.INVALID
     }
 
 

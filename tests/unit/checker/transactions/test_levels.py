@@ -18,7 +18,7 @@ from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import LEVELS, Level, implied, level
 from weaklink.checker.transactions.solver import judge, judge_all
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 
 SEARCHED = (173, 489, 567, 1430, 3479)  # of which nothing but trying orders decides
 
@@ -28,8 +28,8 @@ def agrees(txns: Sequence[Transaction], levels: Sequence[Level]) -> Iterator[str
     observed = seen(txns)
     for each in levels:
         verdict = right(txns, observed, each)
-        assert (verdict.verdict == VALID) == isolation_levels.holds(txns, each), each.name
-        if verdict.verdict == VALID:
+        assert (verdict.verdict == Verdict.VALID) == isolation_levels.holds(txns, each), each.name
+        if verdict.verdict == Verdict.VALID:
             yield each.name
 
 
@@ -40,8 +40,8 @@ def agrees_everywhere(txns: Sequence[Transaction]) -> Iterator[str]:
     proofs: dict[int, Level] = {}  # each with the weakest level that it is of
     for each in LEVELS:
         verdict = verdicts[each]
-        assert (verdict.verdict == VALID) == isolation_levels.holds(txns, each), each.name
-        if verdict.verdict == VALID:
+        assert (verdict.verdict == Verdict.VALID) == isolation_levels.holds(txns, each), each.name
+        if verdict.verdict == Verdict.VALID:
             assert isolation_levels.replays(txns, each, verdict.order.tolist()), each.name
             yield each.name
         elif verdict.proof is not None:
@@ -91,7 +91,7 @@ def test_longer_histories_have_an_order_or_a_proof(seeds: Seeds) -> None:
         observed, asked = seen(txns), level("serializable")
         unsearched = solver._Search(observed, asked, Unlimited()).verdict(most=0).verdict
         found.add((unsearched, right(txns, observed, asked).verdict))
-    assert found == {(UNKNOWN, VALID), (UNKNOWN, INVALID)}
+    assert found == {(Verdict.UNKNOWN, Verdict.VALID), (Verdict.UNKNOWN, Verdict.INVALID)}
 
 
 class Spent:
@@ -104,7 +104,7 @@ class Spent:
 def test_a_search_that_may_not_go_on_leaves_it_unknown() -> None:
     observed = seen(isolation_levels.nearly_serial(SEARCHED[0]))
     verdict = judge(observed, level("serializable"), Spent())
-    assert verdict.verdict == UNKNOWN
+    assert verdict.verdict == Verdict.UNKNOWN
     assert verdict.cause.startswith("time limit of 1 s: "), verdict.cause
 
 
@@ -138,7 +138,7 @@ def test_all_levels_at_once_are_judged_as_one_by_one(seeds: Seeds) -> None:
         observed = seen(txns)
         for each, verdict in judge_all(observed, Unlimited()).items():
             assert verdict.verdict == judge(observed, each, Unlimited()).verdict, each.name
-            if verdict.verdict == VALID:
+            if verdict.verdict == Verdict.VALID:
                 assert isolation_levels.replays(txns, each, verdict.order.tolist())
 
 

@@ -16,7 +16,7 @@ from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import Level
 from weaklink.checker.transactions.reads_from import Observed
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Budget, Result
+from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.history_loader import load
@@ -74,9 +74,11 @@ SKEW = ("rx_ ry_ wx1", "rx_ ry_ wy1")
 def test_the_strongest_level_that_holds_is_named(sessions: tuple[str, ...], strongest: str) -> None:
     result = judged(*sessions)
     assert result.data["strongest"] == strongest
-    assert result.data["models"][strongest] == VALID
-    assert result.verdict == (VALID if strongest == "strict serializable" else INVALID)
-    assert judged(*sessions, level=strongest.replace(" ", "-")).verdict == VALID
+    assert result.data["models"][strongest] == Verdict.VALID
+    assert result.verdict == (
+        Verdict.VALID if strongest == "strict serializable" else Verdict.INVALID
+    )
+    assert judged(*sessions, level=strongest.replace(" ", "-")).verdict == Verdict.VALID
 
 
 def test_the_cycle_is_told_and_drawn() -> None:
@@ -118,7 +120,7 @@ def test_each_reason_is_told(sessions: tuple[str, ...], said: str) -> None:
 
 def test_what_cannot_be_judged_is_unknown_with_its_line() -> None:
     result = judged("wx1", "wx1", "rx1")
-    assert result.verdict == UNKNOWN
+    assert result.verdict == Verdict.UNKNOWN
     assert result.cause == "line 6: this one read 1, which several transactions wrote"
     both = [Op(i, 0, i, "invoke", "txn", [[f, "x", 1]]) for i, f in enumerate(("w", "append"))]
     result = Transactions().check(History(both), Unlimited())
@@ -127,7 +129,7 @@ def test_what_cannot_be_judged_is_unknown_with_its_line() -> None:
 
 def test_levels_that_the_time_did_not_reach_are_left_out() -> None:
     result = judged(*SKEW, budget=Spent())
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert result.data["strongest"] == "none"
     assert set(result.data["models"]) == {"strict serializable", "strong repeatable read"}
 
@@ -135,19 +137,19 @@ def test_levels_that_the_time_did_not_reach_are_left_out() -> None:
 def test_a_level_that_is_not_decided_itself_is_settled_by_a_weaker_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def judge(observed: Observed, level: Level, budget: Budget) -> solver.Verdict:
+    def judge(observed: Observed, level: Level, budget: Budget) -> solver.LevelResult:
         if level.name == "snapshot isolation":
-            return solver.Verdict(UNKNOWN, cause="too many")
+            return solver.LevelResult(Verdict.UNKNOWN, cause="too many")
         return decide(observed, level, budget)
 
     decide = solver.judge
     monkeypatch.setattr(solver, "judge", judge)
-    assert judged(*LOST_UPDATE, level="si").verdict == INVALID
-    assert judged("wx1", level="si").verdict == VALID
+    assert judged(*LOST_UPDATE, level="si").verdict == Verdict.INVALID
+    assert judged("wx1", level="si").verdict == Verdict.VALID
 
 
 @pytest.mark.skipif(not RECORDED.exists(), reason=f"no {RECORDED}")
 def test_a_recorded_history_keeps_snapshots_and_no_more() -> None:
     result = Transactions("strong session serializable").check(load(RECORDED), Unlimited())
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert result.data["strongest"] == "strong session snapshot isolation"

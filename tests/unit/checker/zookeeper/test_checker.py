@@ -14,7 +14,7 @@ from tests.support.fakes.zookeeper_service import NODES, Service
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import Op
@@ -97,13 +97,13 @@ def test_a_correct_history_is_never_accused(mode: str, seeds: Seeds) -> None:
             read_share=rng.choice((0.1, 0.3, 0.5, 0.8)),
         )  # fmt: skip
         result = judge(MODES[mode](service.run(rng.randint(20, 250))))
-        assert result.verdict == VALID, result.cause
+        assert result.verdict == Verdict.VALID, result.cause
 
 
 def test_what_is_below_a_znode_goes_with_it_where_no_log_says_so() -> None:
     """/q0 was made by a write of unknown outcome before the logs begin, and deleted after."""
     history = Service(2819, unknown=0.04, closes=0.03).run(120)
-    assert judge(MODES["logs that begin late"](history)).verdict == VALID
+    assert judge(MODES["logs that begin late"](history)).verdict == Verdict.VALID
 
 
 def test_a_znode_that_came_may_have_gone_where_the_logs_end_before_the_session_moved() -> None:
@@ -112,7 +112,7 @@ def test_a_znode_that_came_may_have_gone_where_the_logs_end_before_the_session_m
         11521, sessions=4, pipeline=1, unknown=0.05, closes=0.08, moves=0.004, paths=5,
         read_share=0.3,
     )  # fmt: skip
-    assert judge(MODES["logs that end early"](service.run(168))).verdict == VALID
+    assert judge(MODES["logs that end early"](service.run(168))).verdict == Verdict.VALID
 
 
 def test_with_whole_logs_all_rules_are_judged_and_nearly_all_answers_compared() -> None:
@@ -176,7 +176,7 @@ def test_a_bug_is_named(bug: str) -> None:
         result = judge(Service(seed, bug=bug, moves=0.03, **more).run(250))
         for name in left.keys() & result.data["names"].keys():
             rule = left.pop(name)
-            assert result.verdict == INVALID and rule in result.data["violations"]
+            assert result.verdict == Verdict.INVALID and rule in result.data["violations"]
             drawn = result.anomalies[0]
             assert drawn.sentence.startswith(f"{drawn.name}: ")
         if not left:
@@ -238,7 +238,7 @@ def of_log(history: History, change: Callable[[dict[str, Any]], None]) -> Histor
 
 def names(history: History) -> list[str]:
     result = judge(history)
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     return list(result.data["names"])
 
 
@@ -268,7 +268,7 @@ def test_z3_a_child_too_few() -> None:
               and len(op.value[0]) > 1)  # fmt: skip
     broken = edited(history, at, value=[history.ops[at].value[0][1:], history.ops[at].value[1]])
     found = judge(broken)
-    assert found.verdict == INVALID and "did not see child" in (found.cause or "")
+    assert found.verdict == Verdict.INVALID and "did not see child" in (found.cause or "")
 
 
 def test_z3_another_error_code() -> None:
@@ -387,10 +387,10 @@ def test_z8_an_acknowledged_write_that_a_later_epoch_does_not_have() -> None:
 @pytest.mark.parametrize(
     ("asked", "logged", "verdict"),
     [
-        (["/a", ""], ["/a", "", ""], VALID),
-        (["/a", 1, None], ["/a", 1, ""], VALID),
-        (["/a", 1], ["/a", 1, "e"], INVALID),
-        (["/a", ""], ["/a", 1, ""], INVALID),
+        (["/a", ""], ["/a", "", ""], Verdict.VALID),
+        (["/a", 1, None], ["/a", 1, ""], Verdict.VALID),
+        (["/a", 1], ["/a", 1, "e"], Verdict.INVALID),
+        (["/a", ""], ["/a", 1, ""], Verdict.INVALID),
     ],
 )
 def test_z8_a_create_without_flags_is_the_one_that_the_log_has_with_empty_flags(
@@ -407,7 +407,7 @@ def test_z8_a_write_that_the_log_went_on_without() -> None:
     last = max(op.position for op in history.ops if op.is_client and op.type == "ok" and op.f in
                ("create", "setData", "delete", "multi"))  # fmt: skip
     cut = held(history, lambda n, log: log[: (last & 0xFFFFFFFF) - 1])
-    assert judge(cut).verdict == VALID  # the nodes may be behind
+    assert judge(cut).verdict == Verdict.VALID  # the nodes may be behind
     for dump in cut.dumps.values():
         index = len(dump.log) + 1
         term = dump.log[-1]["term"] + 1
@@ -430,7 +430,7 @@ def test_an_unknown_write_is_where_the_log_has_it() -> None:
             line for line in history.dumps["n1"].log
             if (line["session"], line["seq"]) in known and line["error"] is None
         ]  # fmt: skip
-        assert judge(history).verdict == VALID
+        assert judge(history).verdict == Verdict.VALID
         if not lines:
             continue
         lost = lines[0]["position"]
@@ -439,7 +439,7 @@ def test_an_unknown_write_is_where_the_log_has_it() -> None:
             if line["position"] == lost:
                 line["error"] = "refused"
 
-        if judge(of_log(history, refuse)).verdict == INVALID:
+        if judge(of_log(history, refuse)).verdict == Verdict.INVALID:
             return
     raise AssertionError("no history in which it mattered")
 
@@ -450,7 +450,7 @@ def test_a_history_without_zxids_is_searched() -> None:
         for op in Service(1, sessions=2).run(8).ops
         if op.process != "watch"
     ]
-    assert judge(History(ops)).verdict in (VALID, UNKNOWN)
+    assert judge(History(ops)).verdict in (Verdict.VALID, Verdict.UNKNOWN)
 
 
 @pytest.mark.parametrize(
@@ -466,7 +466,7 @@ def test_what_is_no_request_of_the_service_is_no_crash(f: str, value: Any) -> No
         Op(3, 7, 1, "fail", "getData", "/a", "no-node", position=1 << 32 | 2, session="0x100000001",
            seq=2),
     ]  # fmt: skip
-    assert judge(History(ops)).verdict == VALID
+    assert judge(History(ops)).verdict == Verdict.VALID
 
 
 def _op(time: int, process: int, type_: str, f: str, value: Any, position: int = -1) -> Op:
@@ -482,14 +482,19 @@ def test_zxids_that_begin_anew_in_each_epoch_are_in_order() -> None:
         *(_op(5, 0, "invoke", "write", 6), _op(6, 0, "ok", "write", 6, second)),
         *(_op(7, 1, "invoke", "read", None), _op(8, 1, "ok", "read", 6, second)),
     ]
-    assert judge(History(ops)).verdict == VALID
+    assert judge(History(ops)).verdict == Verdict.VALID
     ops[7] = _op(8, 1, "ok", "read", 5, second)
-    assert judge(History(ops)).verdict == INVALID
+    assert judge(History(ops)).verdict == Verdict.INVALID
 
 
 @pytest.mark.parametrize(
     ("numbers", "verdict"),
-    [((0, 1, 2), VALID), ((0, 2, 3), VALID), ((0, 5, 6), INVALID), ((0, 1, 3), INVALID)],
+    [
+        ((0, 1, 2), Verdict.VALID),
+        ((0, 2, 3), Verdict.VALID),
+        ((0, 5, 6), Verdict.INVALID),
+        ((0, 1, 3), Verdict.INVALID),
+    ],
 )
 def test_sequential_numbers_count_children_made_or_all_changes_but_one_of_them(
     numbers: tuple[int, ...], verdict: str

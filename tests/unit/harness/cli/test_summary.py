@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from weaklink.harness.cli.summary import reasons
-from weaklink.harness.contracts.checker import VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.store.run_result import Judged
 
 
 def told(strongest: str, statement: str) -> list[str]:
     data = {"strongest": strongest, "statement": statement}
-    return reasons({"transactions": Judged(VALID, VALID, data=data)})
+    return reasons({"transactions": Judged(Verdict.VALID, Verdict.VALID, data=data)})
 
 
 def test_statement_that_is_the_model_itself_is_not_said_twice() -> None:

@@ -23,7 +23,7 @@ from weaklink import Availability
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import report
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Anomaly, Result
+from weaklink.harness.contracts.checker import Anomaly, Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.plan.schema import Named, Plan
@@ -50,10 +50,10 @@ PICTURES = ("timeline.svg", "latency.svg", "rate.svg")
 def draw(
     folder: Path, history: History, anomalies: tuple[Anomaly, ...] = (), **changes: Any
 ) -> list[str]:
-    verdict = INVALID if anomalies else VALID
+    verdict = Verdict.INVALID if anomalies else Verdict.VALID
     results = {
         "linearizable": Result(verdict, "key 5" if anomalies else None, {}, anomalies),
-        "stats": Result(VALID, None, {"ok": {"read": 12, "write": 3}, "rate": 0.123456}),
+        "stats": Result(Verdict.VALID, None, {"ok": {"read": 12, "write": 3}, "rate": 0.123456}),
     }
     judged = changes.pop("judged", None) or {
         name: Judged(r.verdict, r.verdict, r.cause, r.data) for name, r in results.items()
@@ -252,18 +252,20 @@ def test_picture_that_cannot_be_drawn_is_a_note(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("verdict", "expected", "words"),
     [
-        (INVALID, INVALID, "Not linearizable, as the plan expects"),
-        (INVALID, VALID, "Not linearizable"),
-        (VALID, INVALID, "Linearizable, but was expected to fail"),
-        (UNKNOWN, VALID, "Not known whether it is linearizable"),
-        (VALID, VALID, "Linearizable"),
+        (Verdict.INVALID, Verdict.INVALID, "Not linearizable, as the plan expects"),
+        (Verdict.INVALID, Verdict.VALID, "Not linearizable"),
+        (Verdict.VALID, Verdict.INVALID, "Linearizable, but was expected to fail"),
+        (Verdict.UNKNOWN, Verdict.VALID, "Not known whether it is linearizable"),
+        (Verdict.VALID, Verdict.VALID, "Linearizable"),
     ],
 )
 def test_summary_says_the_verdict_beside_the_expectation(
     verdict: str, expected: str, words: str
 ) -> None:
     judged = Judged(verdict, expected, "too little observed")
-    assert summary({"stats": Judged(VALID, VALID), "linearizable": judged})[0] == words
+    assert (
+        summary({"stats": Judged(Verdict.VALID, Verdict.VALID), "linearizable": judged})[0] == words
+    )
 
 
 def test_page_says_in_words_how_long_each_fault_was_felt(tmp_path: Path) -> None:

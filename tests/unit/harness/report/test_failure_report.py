@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tests.support.builders.anomalies import Builder, stale_read
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Quote, Result
+from weaklink.harness.contracts.checker import Quote, Result, Verdict
 from weaklink.harness.fuzz.shrinker import removed
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, seen
@@ -68,7 +68,9 @@ def test_operations_are_in_order_each_with_the_roles_and_faults_of_its_moment(
     new = builder.op(2, "write", 7, 4 * SECOND, 4 * SECOND + MS, key=5, node="n2")
     history = builder.history()
     anomaly = builder.anomaly(history, [read, new, old], read, [(new, read, "rt", "")], "stale")
-    told = written(tmp_path, {"linearizable": Result(INVALID, "key 5", {}, (anomaly,))}, history)
+    told = written(
+        tmp_path, {"linearizable": Result(Verdict.INVALID, "key 5", {}, (anomaly,))}, history
+    )
     assert [(op.what, bool(op.wrong)) for op in told.operations] == [
         ("write 4 ✓", False),
         ("write 7 ✓", False),
@@ -92,7 +94,9 @@ def test_logs_are_those_around_the_time_that_the_cause_names(
         (tmp_path / node).mkdir()
         lines = (f"{i * step:14.6f} line {i}\n" for i in range(int(60 / step)))
         (tmp_path / node / "node.log").write_text("".join(lines))
-    told = written(tmp_path, {"nodes": Result(INVALID, "n2 ended at 21.5 s")}, builder.history())
+    told = written(
+        tmp_path, {"nodes": Result(Verdict.INVALID, "n2 ended at 21.5 s")}, builder.history()
+    )
     assert {line.text for line in told.logs if line.node == "n2"} >= {"line 2"}
     chatter = [line.time for line in told.logs if line.node == "n1"]
     assert 21 * SECOND < min(chatter) < 21.5 * SECOND < max(chatter) < 22 * SECOND
@@ -102,7 +106,7 @@ def test_what_a_node_said_is_shown_with_the_logs_of_its_time(tmp_path: Path) -> 
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1/node.log").write_text("".join(f"{i:14.6f} line {i}\n" for i in range(60)))
     quote = Quote("a panic", 'n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
-    told = written(tmp_path, {"logs": Result(INVALID, quote.sentence, quotes=(quote,))})
+    told = written(tmp_path, {"logs": Result(Verdict.INVALID, quote.sentence, quotes=(quote,))})
     assert told.details.endswith("> 21  line 20") and told.logs[-1].text == "line 21"
 
 
@@ -113,7 +117,7 @@ def test_a_node_whose_restart_broke_the_run_is_neither_down_nor_paused(
     builder.fault("kill", SECOND, KILLED)
     builder._line(2 * SECOND, Op(-1, 2 * SECOND, NEMESIS, "info", "start", {"package": "kill"}))
     cause = "n2 forgot; the run was stopped there, at 2.000 s"
-    told = written(tmp_path, {"invariants": Result(INVALID, cause)}, builder.history())
+    told = written(tmp_path, {"invariants": Result(Verdict.INVALID, cause)}, builder.history())
     assert told.moment and told.moment.nodes == (NodeState("n2", "", None, ()),)
     assert [(fault.end, fault.proof) for fault in told.faults[1:]] == [(2 * SECOND, "killed 1")]
 
@@ -124,7 +128,7 @@ def test_a_failure_without_operations_says_which_errors_clients_got(
     for second in (3, 4, 5):
         at = second * SECOND
         builder.op(second, "write", 1, at - MS, at, "info", node="n2", error=["timeout", second])
-    told = written(tmp_path, {"availability": Result(INVALID, "deaf")}, builder.history())
+    told = written(tmp_path, {"availability": Result(Verdict.INVALID, "deaf")}, builder.history())
     assert told.errors == ("write through n2: timeout (3 operations, 3.000 s to 5.000 s)",)
 
 
@@ -134,21 +138,33 @@ STALLED = "this command stood still for 9 s (stopped): no duration includes that
 @pytest.mark.parametrize(
     ("name", "verdict", "cause", "more", "who"),
     [
-        ("lost", INVALID, "3 of 9 are lost", {}, "system"),
-        ("no job is lost", INVALID, "job 7 is missing", {}, "system"),
-        ("nodes", INVALID, "n1 ended; last lines of n1.log:\n  panic", {}, "system"),
-        ("nodes", INVALID, "n1 ended; last lines:\n  No space left on device", {}, "machine"),
-        ("availability", INVALID, "nobody was served", {}, "system"),
-        ("availability", INVALID, "nobody was served", {"notes": [STALLED]}, "machine"),
-        ("lost", VALID, None, {"expect": {"lost": INVALID}}, "plan"),
-        ("faults", UNKNOWN, "partition was installed once but dropped no message", {}, "plan"),
-        ("linearizable", UNKNOWN, "too little observed: 3 ok", {}, "plan"),
-        ("linearizable", UNKNOWN, "time limit of 60 s: 2 keys are left", {}, "machine"),
-        ("linearizable", UNKNOWN, "the checker broke: KeyError: 3", {}, "harness"),
-        ("lost", VALID, None, {"broke": "port 7000 is in use: by pid 3"}, "machine"),
-        ("lost", VALID, None, {"broke": "n1 was not ready in 10 s"}, "plan"),
-        ("lost", VALID, None, {"broke": "KeyError: 3"}, "harness"),
-        ("lost", VALID, None, {"broke": "KeyError: 3 (mine.py:12)"}, "system"),
+        ("lost", Verdict.INVALID, "3 of 9 are lost", {}, "system"),
+        ("no job is lost", Verdict.INVALID, "job 7 is missing", {}, "system"),
+        ("nodes", Verdict.INVALID, "n1 ended; last lines of n1.log:\n  panic", {}, "system"),
+        (
+            "nodes",
+            Verdict.INVALID,
+            "n1 ended; last lines:\n  No space left on device",
+            {},
+            "machine",
+        ),
+        ("availability", Verdict.INVALID, "nobody was served", {}, "system"),
+        ("availability", Verdict.INVALID, "nobody was served", {"notes": [STALLED]}, "machine"),
+        ("lost", Verdict.VALID, None, {"expect": {"lost": Verdict.INVALID}}, "plan"),
+        (
+            "faults",
+            Verdict.UNKNOWN,
+            "partition was installed once but dropped no message",
+            {},
+            "plan",
+        ),
+        ("linearizable", Verdict.UNKNOWN, "too little observed: 3 ok", {}, "plan"),
+        ("linearizable", Verdict.UNKNOWN, "time limit of 60 s: 2 keys are left", {}, "machine"),
+        ("linearizable", Verdict.UNKNOWN, "the checker broke: KeyError: 3", {}, "harness"),
+        ("lost", Verdict.VALID, None, {"broke": "port 7000 is in use: by pid 3"}, "machine"),
+        ("lost", Verdict.VALID, None, {"broke": "n1 was not ready in 10 s"}, "plan"),
+        ("lost", Verdict.VALID, None, {"broke": "KeyError: 3"}, "harness"),
+        ("lost", Verdict.VALID, None, {"broke": "KeyError: 3 (mine.py:12)"}, "system"),
     ],
 )
 def test_who_is_blamed(
@@ -163,21 +179,23 @@ def test_only_what_the_run_showed_is_ruled_out(tmp_path: Path) -> None:
     history, anomaly = stale_read()
 
     def ruled_out(verified: bool | None, verdict: str, **more: Any) -> str:
-        wrong = Result(INVALID, "key 5", {}, (replace(anomaly, verified=verified),))
+        wrong = Result(Verdict.INVALID, "key 5", {}, (replace(anomaly, verified=verified),))
         results = {"linearizable": wrong, "faults": Result(verdict), "nodes": Result(verdict)}
         return " ".join(written(tmp_path, results, history, **more).ruled_out)
 
     claims = ("Faults that did not", "on their own", "no node ended", "Trouble in the harness")
-    assert all(claim in ruled_out(True, VALID) for claim in claims)
-    assert not any(claim in ruled_out(None, UNKNOWN) for claim in claims)
-    assert "harness" not in ruled_out(True, VALID, notes=[STALLED])
-    assert "same seed" not in ruled_out(True, VALID)  # nobody ran it again
+    assert all(claim in ruled_out(True, Verdict.VALID) for claim in claims)
+    assert not any(claim in ruled_out(None, Verdict.UNKNOWN) for claim in claims)
+    assert "harness" not in ruled_out(True, Verdict.VALID, notes=[STALLED])
+    assert "same seed" not in ruled_out(True, Verdict.VALID)  # nobody ran it again
 
 
 def test_a_run_that_comes_out_as_expected_has_none(tmp_path: Path) -> None:
-    written(tmp_path, {"lost": Result(INVALID, "lost")})
+    written(tmp_path, {"lost": Result(Verdict.INVALID, "lost")})
     with pytest.raises(FileNotFoundError):
-        written(tmp_path, {"lost": Result(INVALID, "lost")}, expect={"lost": INVALID})
+        written(
+            tmp_path, {"lost": Result(Verdict.INVALID, "lost")}, expect={"lost": Verdict.INVALID}
+        )
     assert not list(tmp_path.iterdir())
 
 
@@ -186,7 +204,7 @@ def test_what_a_stranger_wrote_is_never_markup(tmp_path: Path) -> None:
     evil += " `a``<img>` \\`<img>` `"
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1/node.log").write_text(f"```\n{evil}\n````\n{evil}\n")
-    results = {"a": Result(INVALID, evil), "b": Result(INVALID, f"x\n```\n{evil}")}
+    results = {"a": Result(Verdict.INVALID, evil), "b": Result(Verdict.INVALID, f"x\n```\n{evil}")}
     written(tmp_path, results, notes=[evil, "[report.html]: http://e"])
     text = (tmp_path / "brief.md").read_text()
     for page in (MarkdownIt().render(text), (tmp_path / "brief.html").read_text()):
@@ -198,7 +216,7 @@ def test_both_briefs_tell_of_shrinking_also_when_written_again(tmp_path: Path) -
     kills = (Named("kill"), Named("kill"), Named("pause"))
     gone = removed(replace(PLAN, nemesis=kills), replace(PLAN, nemesis=kills[:1], concurrency=2))
     assert gone == ("1 of 2 kill faults", "1 of 1 pause faults", "8 of 10 clients")
-    results = {"lost": Result(INVALID, "lost")}
+    results = {"lost": Result(Verdict.INVALID, "lost")}
     shrinking = Shrinking("from 3 faults to 1", gone, "first", "small")
     for name in ("first", "small"):
         written(tmp_path / name, results)

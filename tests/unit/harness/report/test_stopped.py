@@ -8,7 +8,7 @@ import msgspec
 
 from weaklink.harness.base.exit_codes import EXIT_WRONG
 from weaklink.harness.cli.summary import reasons, verdicts
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.report.html.run_page import heading, summary, verdicts as rows
 from weaklink.harness.store.campaign_stats import kept
 from weaklink.harness.store.run_result import Judged
@@ -16,9 +16,9 @@ from weaklink.harness.store.run_result import Judged
 BROKEN = "n2 is broken; the run was stopped there, at 6.278 s"
 NOT_HEALED = "packet was never healed"
 RESULTS = {
-    "linearizable": Judged(VALID, VALID),
-    "faults": Judged(UNKNOWN, VALID, NOT_HEALED),
-    "invariants": Judged(INVALID, VALID, BROKEN),
+    "linearizable": Judged(Verdict.VALID, Verdict.VALID),
+    "faults": Judged(Verdict.UNKNOWN, Verdict.VALID, NOT_HEALED),
+    "invariants": Judged(Verdict.INVALID, Verdict.VALID, BROKEN),
 }
 
 
@@ -42,7 +42,7 @@ def test_page_begins_with_it_and_takes_what_was_still_to_come_for_no_fault_of_it
 
 
 def test_page_says_it_too_where_the_plan_expects_it() -> None:
-    expected = {**RESULTS, "invariants": Judged(INVALID, INVALID, BROKEN)}
+    expected = {**RESULTS, "invariants": Judged(Verdict.INVALID, Verdict.INVALID, BROKEN)}
     assert summary(expected)[0].startswith("An invariant is broken, as the plan expects")
     alone = {"invariants": expected["invariants"]}
     assert heading(alone).startswith("As expected: an invariant is broken: ")
@@ -58,12 +58,14 @@ def test_list_of_runs_has_it_for_the_reason(tmp_path: Path) -> None:
 
 
 def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped() -> None:
-    whole = {**RESULTS, "invariants": Judged(VALID, VALID)}
+    whole = {**RESULTS, "invariants": Judged(Verdict.VALID, Verdict.VALID)}
     assert verdicts("craq", whole, 2) == "craq: linearizable, as expected; faults unknown"
     assert reasons(whole) == [f"faults: {NOT_HEALED}"]
     assert heading(whole) == f'No verdict from the check "faults": {NOT_HEALED}'
 
 
 def test_terminal_quotes_a_promise_that_is_broken() -> None:
-    said = verdicts("api", {"each order is charged": Judged(INVALID, VALID)}, EXIT_WRONG)
+    said = verdicts(
+        "api", {"each order is charged": Judged(Verdict.INVALID, Verdict.VALID)}, EXIT_WRONG
+    )
     assert said == 'api: "each order is charged" is broken, NOT as the plan expects'

@@ -12,7 +12,7 @@ from tests.support.random_faults import KINDS, register_op, run_storm
 from tests.support.seeds import Seeds
 from weaklink import CasRegister, check
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.checker import VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.state_machine import Note
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
@@ -295,5 +295,5 @@ def test_storm_of_changes_breaks_no_promise(seeds: Seeds) -> None:
         done |= {op.f for op in run.client_ops if op.type == "ok"}
         assert run.recovery < 2 * SECOND
         ops = [op for op in run.history if op.f in ("read", "write", "cas")]
-        assert check(ops, CasRegister()).verdict == VALID
+        assert check(ops, CasRegister()).verdict == Verdict.VALID
     assert done == {"read", "write", "cas", "add-node", "remove-node", "transfer"}

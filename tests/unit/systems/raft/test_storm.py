@@ -9,7 +9,7 @@ from tests.support.random_faults import Run, register_op, run_storm
 from tests.support.seeds import Seeds
 from weaklink import CasRegister, check
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.runner.build import system as build
 
@@ -32,7 +32,7 @@ def test_storm_breaks_no_promise(seeds: Seeds) -> None:
         run = storm(seed)
         assert run.ending.violation is None
         assert complaints(run.history, run.dumps[0], fresh_reads=True) == []
-        assert check(run.history, CasRegister()).verdict == VALID
+        assert check(run.history, CasRegister()).verdict == Verdict.VALID
         assert len(run.dumps) == NODES[seed % len(NODES)]
         assert len({dump.digest for dump in run.dumps}) == 1
         assert all(dump.log == run.dumps[0].log for dump in run.dumps)

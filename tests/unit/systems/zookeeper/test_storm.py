@@ -18,7 +18,7 @@ from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import Action, Cut, View
 from weaklink.harness.contracts.system import System
@@ -48,7 +48,7 @@ def test_storm_breaks_no_promise(read_mode: str, seeds: Seeds) -> None:
         run = storm(seed, read_mode)
         assert run.ending.violation is None
         assert complaints(run.history, run.dumps[0].log, fresh_reads=fresh) == []
-        assert not fresh or check(run.history, CasRegister()).verdict == VALID
+        assert not fresh or check(run.history, CasRegister()).verdict == Verdict.VALID
         assert len(run.dumps) == NODES[seed % len(NODES)]
         assert len({dump.digest for dump in run.dumps}) == 1
         assert all(dump.log == run.dumps[0].log for dump in run.dumps)
@@ -117,7 +117,7 @@ def test_follower_that_is_cut_off_goes_on_answering_with_old_values(seeds: Seeds
         assert len(reads) > 50 and {op.node for op in reads} == {"n3"}
         assert len({op.position for op in reads}) == 1
         assert len(while_cut_off(run, "write")) > 50
-        assert check(run.history, Register()).verdict == INVALID
+        assert check(run.history, Register()).verdict == Verdict.INVALID
         assert complaints(run.history, run.dumps[0].log, fresh_reads=False) == []
         assert run.ending.violation is None
 
@@ -126,7 +126,7 @@ def test_sync_reads_at_a_follower_that_is_cut_off_fail_and_none_is_old(seeds: Se
     for seed in seeds(1):
         run = cut_off(seed, "sync")
         assert while_cut_off(run, "read") == []
-        assert check(run.history, Register()).verdict == VALID
+        assert check(run.history, Register()).verdict == Verdict.VALID
 
 
 def test_witness_sees_an_acknowledged_write_that_is_lost_or_done_twice() -> None:
@@ -197,7 +197,7 @@ def test_storm_on_a_tree_keeps_the_guarantee(seeds: Seeds) -> None:
         assert run.ending.violation is None
         history = History(run.history, dumps=run.ending.dumps)
         result = ZooKeeperGuarantee().check(history, Unlimited())
-        assert (result.verdict, result.cause) == (VALID, None)
+        assert (result.verdict, result.cause) == (Verdict.VALID, None)
         log = whole_log(run)
         assert all((d.log[-1], d.digest) == (log[-1], run.dumps[0].digest) for d in run.dumps)
 

@@ -12,7 +12,7 @@ from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper_recipes.herd import messages
 from weaklink.harness.base.durations import duration
 from weaklink.harness.cli.summary import reasons
-from weaklink.harness.contracts.checker import VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.store.run_result import Judged
 from weaklink.workloads.zookeeper_recipes.lock import herd
 
@@ -71,7 +71,7 @@ def test_exact_count_is_stated_with_its_formula_on_the_command_line():
     result = counted("simple", 30)
     said = "1,365 messages (930 requests + 435 watch events), which is 1.5 n^2 + 0.5 n for n = 30"
     assert result.data["statement"] == said
-    judged = Judged(VALID, VALID, data=result.data)
+    judged = Judged(Verdict.VALID, Verdict.VALID, data=result.data)
     assert reasons({"messages": judged}) == [f"messages: {said}"]
 
 

@@ -12,7 +12,7 @@ from tests.support.fakes.recipe_runner import losing, run
 from tests.support.seeds import Seeds
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import INVALID, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.workload import CORRECT, SAFETY, Workload
 from weaklink.harness.history.op import OK
 from weaklink.workloads.zookeeper_recipes.counter import counter
@@ -34,7 +34,7 @@ def test_transactions_by_one_multi_are_strict_serializable(seeds: Seeds) -> None
     for seed in seeds(2):
         share = 0.02 * (seed % 2)
         result = judged(load(seed, keys=3), lose=losing(share, seed), seed=seed)
-        assert (result.verdict, result.cause) == (VALID, None)
+        assert (result.verdict, result.cause) == (Verdict.VALID, None)
         assert result.data["ok"] > 200
         assert (result.data["unknown"] > 0) == (share > 0)
 
@@ -51,15 +51,15 @@ def test_elements_are_unique_and_every_key_is_read_at_the_end() -> None:
 @pytest.mark.parametrize("name", [n for n, v in OF_LISTS.items() if v.kind == SAFETY])
 def test_planted_bug_is_caught(name: str) -> None:
     result = judged(VARIANTS[name].make(load(keys=3)), lose=losing(0.02))
-    assert result.verdict == INVALID
-    assert result.data["models"]["serializable"] == INVALID
+    assert result.verdict == Verdict.INVALID
+    assert result.data["models"]["serializable"] == Verdict.INVALID
 
 
 @pytest.mark.parametrize("name", [n for n, v in OF_LISTS.items() if v.kind == CORRECT])
 def test_harmless_variant_is_not_accused(name: str, seeds: Seeds) -> None:
     for seed in seeds(1):
         made = VARIANTS[name].make(load(seed, keys=3))
-        assert judged(made, lose=losing(0.02, seed), seed=seed).verdict == VALID
+        assert judged(made, lose=losing(0.02, seed), seed=seed).verdict == Verdict.VALID
 
 
 def test_variant_of_another_workload_is_refused() -> None:

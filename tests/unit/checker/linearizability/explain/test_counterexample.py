@@ -11,7 +11,7 @@ from tests.support.generators import unique_collections
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
-from weaklink.harness.contracts.checker import INVALID, Anomaly
+from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
@@ -20,7 +20,7 @@ def anomalies(name: str, histories: Iterable[History]) -> Iterator[tuple[History
     """Those that are not linearizable, and why."""
     for history in histories:
         result = check(history, MODELS[name]())
-        if result.verdict == INVALID:
+        if result.verdict == Verdict.INVALID:
             yield history, result.anomalies[0]
 
 

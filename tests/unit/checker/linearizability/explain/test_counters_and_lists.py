@@ -12,7 +12,7 @@ from tests.support.builders.histories import lost, merged, ok
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, Kv, check
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID
+from weaklink.harness.contracts.checker import Verdict
 
 
 def said(*rows: list[Any]) -> str:
@@ -85,13 +85,17 @@ def added(*amounts: int) -> list[list[Any]]:
 
 
 def test_answers_that_repeat_what_was_added_are_no_numbers() -> None:
-    for amounts, seen, verdict in (([1, 1], 2, VALID), ([5, -2], 3, VALID), ([5, -2], 5, INVALID)):
+    for amounts, seen, verdict in (
+        ([1, 1], 2, Verdict.VALID),
+        ([5, -2], 3, Verdict.VALID),
+        ([5, -2], 5, Verdict.INVALID),
+    ):
         history = merged(*added(*amounts), ok(9, 10, 7, "read", seen))
         assert check(history, "counter").verdict == verdict
     for early in ([], ok(0, 0.5, 7, "read", 0)):  # which tells as little as no read at all
-        assert check(merged(early, *added(1, 1)), "counter").verdict == UNKNOWN
+        assert check(merged(early, *added(1, 1)), "counter").verdict == Verdict.UNKNOWN
     third = [(8, 7, "invoke", "add", 1), (9, 7, "ok", "add", 3)]
-    assert check(merged(*added(1, 1), third), "counter").verdict == INVALID  # new numbers
+    assert check(merged(*added(1, 1), third), "counter").verdict == Verdict.INVALID  # new numbers
 
 
 def test_a_counter_whose_answers_repeat_their_amounts_is_never_accused(seeds: Seeds) -> None:
@@ -108,8 +112,8 @@ def test_a_counter_whose_answers_repeat_their_amounts_is_never_accused(seeds: Se
             rows.append([*lost(i, i, "add", amount), *done])
             total += amount * (how != "lost" or rng.random() < 0.5)
         verdict = check(merged(*rows), "counter").verdict
-        assert verdict != INVALID, rows
-        valid += verdict == VALID
+        assert verdict != Verdict.INVALID, rows
+        valid += verdict == Verdict.VALID
     assert valid > seeds.cases / 2
 
 
@@ -142,7 +146,7 @@ def test_every_story_names_operations_that_have_no_order(name: str, seeds: Seeds
             random.Random(f"growth/{name}/{seed}"), model, name
         ).history()
         result = check(history, model)
-        if result.verdict != INVALID or result.data["algorithms"] != {"growing": 1}:
+        if result.verdict != Verdict.INVALID or result.data["algorithms"] != {"growing": 1}:
             continue
         told += 1
         anomaly = result.anomalies[0]
@@ -156,7 +160,7 @@ def test_every_story_names_operations_that_have_no_order(name: str, seeds: Seeds
     assert told > seeds.cases / 15
 
 
-@pytest.mark.parametrize(("seen", "verdict"), [(2, VALID), (3, INVALID)])
+@pytest.mark.parametrize(("seen", "verdict"), [(2, Verdict.VALID), (3, Verdict.INVALID)])
 @pytest.mark.parametrize("how", ["key", "map", "txn"])
 def test_amounts_are_repeated_also_where_keys_are_one_object(
     how: str, seen: int, verdict: str

@@ -14,7 +14,7 @@ from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, UNKNOWN, CasRegister, KvAppend, Mutex, check
 from weaklink.harness.analysis.fault_intervals import reigns
-from weaklink.harness.contracts.checker import INVALID, Anomaly
+from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
@@ -22,7 +22,7 @@ from weaklink.harness.history.op import Op
 
 def explained(history: History, model: Any = CasRegister) -> Anomaly:
     result = check(history, model)
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     return result.anomalies[0]
 
 
@@ -360,7 +360,7 @@ def test_every_story_of_unique_values_is_small_and_true(name: str, seeds: Seeds)
         rng = random.Random(f"stories/{name}/{seed}")
         history = linearizability.Dice(rng, CasRegister(), name).history()
         result = check(history, CasRegister)
-        if result.verdict != INVALID or result.data["algorithms"] != {"unique values": 1}:
+        if result.verdict != Verdict.INVALID or result.data["algorithms"] != {"unique values": 1}:
             continue
         told += 1
         anomaly = result.anomalies[0]

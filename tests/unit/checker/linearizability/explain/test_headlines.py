@@ -13,14 +13,14 @@ from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.run.lost_writes import Lost
 from weaklink.checker.workloads import WORKLOADS
 from weaklink.harness.base.plugins import own
-from weaklink.harness.contracts.checker import INVALID, UNKNOWN, VALID, Result
+from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.store.run_result import Judged, headline, judge
 
 
 def checked(model: str, *parts: list[Any]) -> Result:
     checker = own(WORKLOADS[model[7:]])() if model.startswith("jepsen:") else None
     result: Result = (checker or Linearizable(named(model))).check(merged(*parts), default_budget())
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     return result
 
 
@@ -178,20 +178,24 @@ def test_times_in_the_sentence_of_a_lost_element_are_all_of_its_add() -> None:
 @pytest.mark.parametrize(
     ("name", "judged", "said"),
     [
-        ("lost", Judged(VALID, VALID), ""),
-        ("lost", Judged(INVALID, INVALID, "all is lost"), ""),
+        ("lost", Judged(Verdict.VALID, Verdict.VALID), ""),
+        ("lost", Judged(Verdict.INVALID, Verdict.INVALID, "all is lost"), ""),
         (
             "lost",
-            Judged(VALID, INVALID),
+            Judged(Verdict.VALID, Verdict.INVALID),
             'The check "lost" was expected to fail, but nothing wrong was found',
         ),
         (
             "all is paid",
-            Judged(UNKNOWN, VALID, "nobody asked"),
+            Judged(Verdict.UNKNOWN, Verdict.VALID, "nobody asked"),
             'No verdict from the promise "all is paid": nobody asked',
         ),
-        ("nodes", Judged(INVALID, VALID, "n2 ended\n  panic: x"), "n2 ended"),
-        ("mine", Judged(INVALID, VALID, "word " * 99), "Word" + " word" * 30 + "..."),
+        ("nodes", Judged(Verdict.INVALID, Verdict.VALID, "n2 ended\n  panic: x"), "n2 ended"),
+        (
+            "mine",
+            Judged(Verdict.INVALID, Verdict.VALID, "word " * 99),
+            "Word" + " word" * 30 + "...",
+        ),
     ],
 )
 def test_run_has_a_headline_where_it_is_not_as_expected(

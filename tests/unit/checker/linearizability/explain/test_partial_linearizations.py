@@ -17,14 +17,14 @@ from weaklink import MODELS, CasRegister, KvAppend, Mutex, Register, check
 from weaklink.checker.linearizability.checker import division
 from weaklink.checker.linearizability.encode.encode import encode
 from weaklink.checker.models.base import OBSERVER
-from weaklink.harness.contracts.checker import INVALID, Attempt
+from weaklink.harness.contracts.checker import Attempt, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.store.history_loader import load
 
 
 def tried(history: History, model: Any) -> tuple[Attempt, ...]:
     result = check(history, model)
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     return result.anomalies[0].attempts
 
 
@@ -101,7 +101,7 @@ def test_orders_are_legal_respect_real_time_and_cannot_go_on(name: str, seeds: S
         rng = random.Random(f"attempts/{name}/{seed}")
         history = linearizability.Dice(rng, MODELS[name](), name).history()
         result = check(history, name)
-        if result.verdict != INVALID:
+        if result.verdict != Verdict.INVALID:
             continue
         model = MODELS[name]().of([op.f for op in history.ops])
         found = result.anomalies[0].attempts
@@ -218,7 +218,7 @@ def test_no_order_stops_for_want_of_an_update_that_it_leaves_out(name: str, seed
         model, history = small(name, random.Random(f"left out/{name}/{seed}"))
         history = History([replace(op, index=i) for i, op in enumerate(history)])
         result = check(history, model)
-        if result.verdict != INVALID:
+        if result.verdict != Verdict.INVALID:
             continue
         model, split = division(history, model, "key")
         encoded, anomaly = encode(history, model, split), result.anomalies[0]

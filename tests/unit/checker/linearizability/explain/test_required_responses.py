@@ -30,7 +30,7 @@ from weaklink.checker.linearizability.encode.encode import encode
 from weaklink.checker.workloads.counter import Counter
 from weaklink.checker.workloads.queues import UnorderedQueue
 from weaklink.harness.base.durations import show
-from weaklink.harness.contracts.checker import INVALID, Anomaly
+from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.formatting import describe, route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
@@ -56,7 +56,7 @@ class Told(NamedTuple):
 
 def told(model: Any, history: History) -> Told | None:
     result = Linearizable(model, foreign=True).check(history, Unlimited())
-    if result.verdict != INVALID:
+    if result.verdict != Verdict.INVALID:
         return None
     anomaly = result.anomalies[0]
     return Told(model, history, anomaly, lines(anomaly, index_calls(history)))
@@ -252,7 +252,7 @@ def test_the_transactions_that_are_named_are_invalid_without_any_other(seeds: Se
                 if f"is process {ops[i].process} at {show(ops[i].time)}" in text
             ]
             left = only(history, {i: ops[i] for i in ends if i >= 0})
-            assert Transactions().check(left, Unlimited()).verdict == INVALID, text
+            assert Transactions().check(left, Unlimited()).verdict == Verdict.INVALID, text
 
 
 def test_answers_that_are_too_many_to_list_are_named_by_their_kind() -> None:

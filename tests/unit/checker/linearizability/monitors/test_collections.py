@@ -18,7 +18,7 @@ from weaklink.checker.linearizability.monitors.collections import Disorder, Moni
 from weaklink.checker.linearizability.search.common import Progress, Scan, finished
 from weaklink.checker.linearizability.search.depth_first import depth_first
 from weaklink.checker.linearizability.search.lazy_insert import PUTS, Answers, by_answers
-from weaklink.harness.contracts.checker import INVALID, VALID
+from weaklink.harness.contracts.checker import Verdict
 
 MONITORS: dict[str, Monitor] = {
     "fifo-queue": registry.EXACT["queue monitor"],
@@ -132,11 +132,11 @@ def test_a_value_that_is_put_in_twice_is_not_for_the_monitor() -> None:
 def test_a_take_without_an_answer_may_have_taken_anything() -> None:
     rows = ok(0, 1, 0, "push", 1), lost(2, 1, "pop", None), took(3, 4, 0, "pop", None)
     assert check(merged(*rows), "stack").data["algorithms"] == {"stack monitor": 1}
-    assert check(merged(*rows), "stack").verdict == VALID
+    assert check(merged(*rows), "stack").verdict == Verdict.VALID
     late = ok(0, 1, 0, "push", 1), took(3, 4, 0, "pop", None), lost(5, 1, "pop", None)
-    assert check(merged(*late), "stack").verdict == INVALID
+    assert check(merged(*late), "stack").verdict == Verdict.INVALID
     two = ok(0, 1, 2, "push", 1), ok(0, 1, 3, "push", 2), *rows[1:]
-    assert check(merged(*two), "stack").verdict == INVALID
+    assert check(merged(*two), "stack").verdict == Verdict.INVALID
 
 
 def test_too_many_ways_to_take_without_an_answer_are_left_to_a_search(
@@ -146,14 +146,14 @@ def test_too_many_ways_to_take_without_an_answer_are_left_to_a_search(
     puts = [ok(0, 1, p, "push", p) for p in range(3)]
     rows = *puts, *[lost(2, p, "pop", None) for p in range(3, 5)], took(3, 4, 0, "pop", None)
     result = check(merged(*rows), "stack")
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert "stack monitor" not in result.data["algorithms"]
-    assert check(merged(*rows, lost(2, 5, "pop", None)), "stack").verdict == VALID
+    assert check(merged(*rows, lost(2, 5, "pop", None)), "stack").verdict == Verdict.VALID
 
 
 def said(model: str, *rows: list[Any]) -> str | None:
     result = check(merged(*rows), model)
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert list(result.data["algorithms"]) == [
         f"{model.replace('fifo-', '').replace('-', ' ')} monitor"
     ]
@@ -224,5 +224,5 @@ def test_what_was_never_put_in_or_taken_twice_is_told() -> None:
 def test_a_taken_value_that_has_no_priority_is_wrong_however_long_the_history() -> None:
     puts = [ok(2 * i, 2 * i + 1, 0, "insert", [i, "x"]) for i in range(300)]
     odd = ok(900, 901, 0, "extract-min", [[1, 2], "x"])
-    assert check(merged(*puts, odd), "priority-queue").verdict == INVALID
-    assert check(merged(*puts[:20], odd), "priority-queue").verdict == INVALID
+    assert check(merged(*puts, odd), "priority-queue").verdict == Verdict.INVALID
+    assert check(merged(*puts[:20], odd), "priority-queue").verdict == Verdict.INVALID

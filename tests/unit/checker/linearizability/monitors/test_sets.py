@@ -16,7 +16,7 @@ from tests.unit.checker.linearizability.monitors.test_collections import first
 from weaklink import check
 from weaklink.checker.linearizability.encode.operations import Task, until
 from weaklink.checker.linearizability.monitors import registry, sets
-from weaklink.harness.contracts.checker import INVALID
+from weaklink.harness.contracts.checker import Verdict
 
 GROWING = ("add", "add", "read", "contains")
 READ = ("add", "read", "read")
@@ -76,7 +76,7 @@ def test_whole_reads_of_a_set_from_which_something_is_removed_need_a_search() ->
 
 def said(*rows: list[Any]) -> str | None:
     result = check(merged(*rows), "set")
-    assert result.verdict == INVALID
+    assert result.verdict == Verdict.INVALID
     assert result.data["algorithms"] == {"set monitor": 1}
     assert result.anomalies[0].verified
     return result.cause

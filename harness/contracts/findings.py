@@ -1,0 +1,214 @@
+"""Findings: the machine-readable reasons for `invalid` and `unknown` verdicts.
+
+Programs read a finding's code and fields, never its message. Codes and identifying fields are
+stored in failure signatures, so changing one makes known failures appear as new.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Any
+
+from msgspec import Struct
+
+Scalar = str | int | bool | None
+
+
+class Finding(Struct, frozen=True, omit_defaults=True):
+    """A violation, or the reason why a checker reached no verdict.
+
+    Two findings are the same failure if their `code` and `identity` are equal.
+
+    Attributes:
+        code: A stable, kebab-case identifier. Weaklink's checkers use the members of `Code`.
+        message: A description for people. Its wording may change in any release.
+        identity: The fields that distinguish different failures with the same code. They must not
+            depend on the seed, so they exclude times, node names, keys and values.
+        details: JSON-compatible fields that describe this occurrence.
+    """
+
+    code: str
+    message: str
+    identity: dict[str, Scalar] = {}
+    details: dict[str, Any] = {}
+
+
+class Code(StrEnum):
+    """The codes of the built-in checkers, each followed by the names of its identifying fields.
+
+    docs/reference/codes.md describes each code.
+    """
+
+    identifying_fields: tuple[str, ...]
+
+    def __new__(cls, value: str, *identifying_fields: str) -> Code:
+        member = str.__new__(cls, value)
+        member._value_ = value
+        member.identifying_fields = identifying_fields
+        return member
+
+    def finding(self, message: str, /, **fields: Any) -> Finding:
+        """Create a finding with this code, omitting fields that are None.
+
+        >>> finding = Code.FAULT_NOT_APPLIED.finding("kill failed", fault="kill", requested=3)
+        >>> finding.code, finding.identity, finding.details
+        ('fault-not-applied', {'fault': 'kill'}, {'requested': 3})
+        """
+        details = {name: value for name, value in fields.items() if value is not None}
+        identity = {name: details.pop(name) for name in self.identifying_fields if name in details}
+        return Finding(self.value, message, identity, details)
+
+    # Any checker: no verdict
+    TIME_LIMIT = "time-limit"
+    MEMORY_LIMIT = "memory-limit"
+    OUT_OF_MEMORY = "out-of-memory"
+    SEARCH_LIMIT = "search-limit"
+    CHECKER_CRASHED = "checker-crashed", "exception"
+    MODEL_CRASHED = "model-crashed", "exception"
+    WORKER_CRASHED = "worker-crashed"
+    CHECK_NOT_RUN = "check-not-run"
+    MALFORMED_HISTORY = "malformed-history"
+    AMBIGUOUS_HISTORY = "ambiguous-history"
+    INCOMPLETE_HISTORY = "incomplete-history"
+    MISSING_FIELD = "missing-field", "field"
+    TOO_FEW_OPERATIONS = "too-few-operations"
+    NO_SUCCESSFUL_OPERATIONS = "no-successful-operations", "operation"
+    NO_FINAL_READ = "no-final-read"
+
+    # Any checker: other results
+    EXPECTED_VIOLATION_MISSING = "expected-violation-missing"
+    CUSTOM = "custom", "message"
+
+    # Faults, availability and convergence
+    FAULT_NOT_SCHEDULED = "fault-not-scheduled", "fault"
+    FAULT_NOT_APPLIED = "fault-not-applied", "fault"
+    FAULT_NOT_HEALED = "fault-not-healed", "fault"
+    FAULT_WITHOUT_EFFECT = "fault-without-effect", "fault"
+    OUTAGE_TOO_LONG = "outage-too-long"
+    SERVICE_STOPPED = "service-stopped", "operations", "after_faults"
+    NODE_STOPPED_SERVING = "node-stopped-serving", "operations", "after_faults"
+    REPLICAS_DIVERGED = "replicas-diverged"
+    REPLICA_BEHIND = "replica-behind"
+    REPLICA_STATE_MISSING = "replica-state-missing"
+
+    # Node reports
+    TWO_LEADERS = "two-leaders"
+    FORBIDDEN_LOG_LINE = "forbidden-log-line", "pattern"
+    ASSERTION_FAILED = "assertion-failed", "assertion"
+    UNREACHABLE_REACHED = "unreachable-reached", "assertion"
+    NODE_REPORT_UNREADABLE = "node-report-unreadable"
+
+    # Properties
+    PROPERTY_ITEMS_MISSING = "property-items-missing"
+    PROPERTY_ITEMS_DUPLICATED = "property-items-duplicated"
+    PROPERTY_NOT_EMPTY = "property-not-empty"
+    PROPERTY_EMPTY = "property-empty"
+    PROPERTY_WRONG_VALUE = "property-wrong-value", "found"
+    PROPERTY_WRONG_COUNT = "property-wrong-count"
+    PROPERTY_FUNCTION_FAILED = "property-function-failed", "message"
+    PROPERTY_QUERY_FAILED = "property-query-failed"
+    PROPERTY_NOT_EVALUATED = "property-not-evaluated"
+
+    # Linearizability and bounded staleness
+    NOT_LINEARIZABLE = "not-linearizable", "operation", "outcome"
+    REAL_TIME_CONFLICT = "real-time-conflict", "operation", "outcome"
+    SELF_CONTRADICTION = "self-contradiction", "operation", "outcome"
+    CIRCULAR_DEPENDENCY = "circular-dependency", "operation", "outcome"
+    UNWRITTEN_VALUE = "unwritten-value", "operation", "outcome"
+    FUTURE_VALUE = "future-value", "operation", "outcome"
+    FAILED_WRITE_VISIBLE = "failed-write-visible", "operation", "outcome"
+    SPURIOUS_CAS_FAILURE = "spurious-cas-failure"
+    DUPLICATE_RESULT = "duplicate-result", "operation", "outcome"
+    DIVERGENT_READS = "divergent-reads"
+    WRONG_VERSION = "wrong-version"
+    VERSION_CONFLICT = "version-conflict"
+    TOO_MANY_VERSIONS_BEHIND = "too-many-versions-behind"
+    NON_MONOTONIC_READ = "non-monotonic-read"
+    WRITES_REORDERED = "writes-reordered"
+    REVISION_REUSED = "revision-reused"
+
+    # Registers, counters, sets and queues
+    LOST_UPDATE = "lost-update"
+    COUNTER_TOO_HIGH = "counter-too-high"
+    COUNTER_TOO_LOW = "counter-too-low"
+    COUNTER_DECREASED = "counter-decreased"
+    WRONG_FINAL_SUM = "wrong-final-sum"
+    ELEMENT_LOST = "element-lost"
+    ELEMENT_MISSING_ON_NODE = "element-missing-on-node"
+    ELEMENT_STALE = "element-stale"
+    ELEMENT_DUPLICATED = "element-duplicated"
+    ELEMENT_UNEXPECTED = "element-unexpected"
+    DUPLICATE_DELIVERY = "duplicate-delivery"
+    OUT_OF_ORDER_DELIVERY = "out-of-order-delivery"
+    FALSE_EMPTY = "false-empty"
+
+    # Transactions
+    TRANSACTION_ANOMALY = "transaction-anomaly", "anomaly", "pattern"
+
+    # Jepsen and Maelstrom workloads
+    LONG_FORK = "long-fork"
+    EARLIER_WRITE_MISSING = "earlier-write-missing"
+    CAUSAL_WRONG_LINK = "causal-wrong-link"
+    CAUSAL_WRONG_VALUE = "causal-wrong-value"
+    WRITE_SKEW = "write-skew"
+    BANK_UNKNOWN_ACCOUNT = "bank-unknown-account"
+    BANK_MISSING_BALANCE = "bank-missing-balance"
+    BANK_WRONG_TOTAL = "bank-wrong-total"
+    BANK_NEGATIVE_BALANCE = "bank-negative-balance"
+    KAFKA_ANOMALY = "kafka-anomaly", "anomaly"
+    MALFORMED_RESPONSE = "malformed-response"
+    SUCCESS_RATE_TOO_LOW = "success-rate-too-low"
+    WRONG_ECHO = "wrong-echo"
+
+    # etcd
+    ETCD_GUARANTEE_VIOLATED = "etcd-guarantee-violated", "guarantee"
+
+    # ZooKeeper
+    NO_VALID_ORDER = "no-valid-order"
+    ZXID_REUSED = "zxid-reused"
+    STALE_SYNC = "stale-sync"
+    STALE_READ_AFTER_SYNC = "stale-read-after-sync"
+    SESSION_WRITES_REORDERED = "session-writes-reordered"
+    SESSION_WRITE_SKIPPED = "session-write-skipped"
+    OWN_WRITE_MISSED = "own-write-missed"
+    NON_MONOTONIC_SYNC = "non-monotonic-sync"
+    NON_MONOTONIC_AFTER_MOVE = "non-monotonic-after-move", "operation"
+    STATE_OLDER_THAN_SESSION = "state-older-than-session", "operation"
+    REPLY_DIFFERS_FROM_LOG = "reply-differs-from-log"
+    UNCOMMITTED_READ = "uncommitted-read"
+    ACKNOWLEDGED_WRITE_LOST = "acknowledged-write-lost"
+    LOGS_DIVERGED = "logs-diverged"
+    LOG_EPOCH_DECREASED = "log-epoch-decreased"
+    LOG_ZXID_REUSED = "log-zxid-reused"
+    SESSION_EXPIRED_EARLY = "session-expired-early"
+    REQUEST_AFTER_SESSION_END = "request-after-session-end"
+    EPHEMERAL_OUTLIVED_SESSION = "ephemeral-outlived-session"
+    SEQUENCE_NUMBER_WRONG = "sequence-number-wrong"
+    SEQUENCE_NUMBER_REUSED = "sequence-number-reused"
+    MULTI_NOT_ATOMIC = "multi-not-atomic"
+    WATCH_EVENT_LATE = "watch-event-late"
+    WATCH_EVENT_DUPLICATED = "watch-event-duplicated"
+    WATCH_EVENT_WRONG = "watch-event-wrong"
+    WATCH_EVENTS_REORDERED = "watch-events-reordered"
+    WATCH_EVENT_LOST = "watch-event-lost"
+    WATCH_EVENT_UNREQUESTED = "watch-event-unrequested"
+    WATCH_EVENT_WITHOUT_CHANGE = "watch-event-without-change"
+    WATCH_EVENT_AFTER_SESSION_END = "watch-event-after-session-end"
+
+    # Locks and ZooKeeper recipes
+    TWO_LOCK_HOLDERS = "two-lock-holders"
+    TOKEN_REUSED = "token-reused"
+    TOKEN_NOT_INCREASING = "token-not-increasing"
+    STALE_HOLDER_WRITE = "stale-holder-write"
+    PARTIAL_UPDATE_VISIBLE = "partial-update-visible"
+    LOCK_ABANDONED = "lock-abandoned"
+    NO_PROGRESS = "no-progress"
+    OLDER_LEADER_ELECTED = "older-leader-elected"
+    LEADER_OUTLIVED_SESSION = "leader-outlived-session"
+    BARRIER_ENTERED_EARLY = "barrier-entered-early"
+    BARRIER_LEFT_EARLY = "barrier-left-early"
+    BARRIER_ROUNDS_OVERLAP = "barrier-rounds-overlap"
+    CONFIG_MIXED = "config-mixed"
+    CONFIG_NOT_READY = "config-not-ready"
+    HERD_EFFECT = "herd-effect"
+    WRONG_MESSAGE_COUNT = "wrong-message-count"
