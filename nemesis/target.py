@@ -186,7 +186,7 @@ def alternatives(targets: Any) -> list[Any]:
 def first_node(options: Mapping[str, Any], system: System) -> NodeId:
     """The first node of the service that a fault aims at; "" where there is no such service."""
     service, _ = in_service(alternatives(of(options))[0])
-    nodes = getattr(system, "services", {}).get(service, ()) if service else system.nodes
+    nodes = system.services.get(service, ()) if service else system.nodes
     return next(iter(nodes), "")
 
 

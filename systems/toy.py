@@ -11,7 +11,7 @@ from what it has; that is linearizable.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any
 
@@ -31,7 +31,12 @@ from weaklink.harness.contracts.state_machine import (
     Snapshot,
     dump_of,
 )
-from weaklink.harness.contracts.system import Carries, System, node_names
+from weaklink.harness.contracts.system import (
+    Carries,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, fail, ok
 
@@ -98,7 +103,7 @@ Message = Request | Reply | Write | Written | State | Adopted | Beat
 Record = Write | State
 
 
-class Toy(System):
+class Toy(StateMachineSystem):
     """`nodes=1`: one register a key. More: a primary and backups that split their brain.
 
     `bug="refuse-all"` refuses every operation; `timeout` is a client's time limit for one.
@@ -109,7 +114,7 @@ class Toy(System):
     supports = frozenset({"read", "write", "cas"})
     message = Message
     record = Record
-    carries: Mapping[type, Carries] = {Request: Carries("f", supports)}
+    capabilities = SystemCapabilities(carried_operations={Request: Carries("f", supports)})
 
     def __init__(self, nodes: int = 1, *, bug: str | None = None, timeout: str = "1s") -> None:
         if nodes < 1:

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from statistics import median
-from typing import Any, cast
+from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -21,7 +21,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import Ending
-from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
 from weaklink.harness.history.node_state import NodeId
@@ -105,7 +105,8 @@ class Lab:
         test = build.test(loaded)
         traced, setup = Trace(), test.setup
         if trace:
-            system = cast(System, Traced(setup.system, traced.passed.append))
+            assert isinstance(setup.system, StateMachineSystem)
+            system = Traced(setup.system, traced.passed.append)
             setup = replace(setup, system=system)
         ops: list[Op] = []
         generator = gen.map(partial(_at, ask), test.generator) if ask else test.generator

@@ -14,7 +14,11 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import ClientCore, Core, Effect, Send
-from weaklink.harness.contracts.system import Invariants, System
+from weaklink.harness.contracts.system import (
+    DelegatingSystem,
+    Invariants,
+    StateMachineSystem,
+)
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op
 
@@ -60,27 +64,24 @@ class Trace:
 Watcher = Callable[[Passed], None]
 
 
-class Traced:
+class Traced(DelegatingSystem):
     """A system whose nodes and clients are watched; all else is as it is."""
 
-    def __init__(self, inner: System, watcher: Watcher) -> None:
-        self._inner = inner
+    def __init__(self, inner: StateMachineSystem, watcher: Watcher) -> None:
+        super().__init__(inner)
         self._watcher = watcher
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._inner, name)
 
     def node(self, me: NodeId, rng: Random) -> Core:
         """A node of the system whose messages are traced."""
-        return _Node(me, self._inner.node(me, rng), self._watcher)
+        return _Node(me, self.inner.node(me, rng), self._watcher)
 
     def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
         """A client of the system whose messages are traced."""
-        return _Client(me, self._inner.client(me, home, rng), self._watcher)
+        return _Client(me, self.inner.client(me, home, rng), self._watcher)
 
     def invariants(self) -> Invariants:
         """The system's invariants, which see its own cores."""
-        return _Inside(self._inner.invariants())
+        return _Inside(self.inner.invariants())
 
 
 class _Watched:

@@ -14,6 +14,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Command, Setup, Stop, SystemSpec, Wake
 from weaklink.harness.contracts.state_machine import Effect, Send
+from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.node_state import Dump
@@ -43,11 +44,10 @@ class Player:
         return None
 
 
-class PingPong:
+class PingPong(StateMachineSystem):
     """Two players; they have no clients and promise nothing."""
 
     name = "ping-pong"
-    nodes, managers = ("n1", "n2"), ()
     supports: frozenset[str] = frozenset()
     message, record = Number, Number
 
@@ -85,7 +85,7 @@ class For:
 
 def ping_pong(seconds: int = 20) -> dict[str, Any]:
     """Messages a second of processor time, over `seconds` of simulated time."""
-    system: Any = PingPong()
+    system: Any = PingPong(2)
     setup = Setup(SystemSpec("ping-pong", 2), system, build.no_nemesis(), 1, 1)
     begun = time.process_time()
     ending = SimDriver().drive(setup, For(seconds * SECOND), lambda status: None)

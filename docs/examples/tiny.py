@@ -4,21 +4,21 @@ import asyncio
 import sys
 from pathlib import Path
 
-from weaklink import Database, Launch, fail, info, ok
+from weaklink import ExternalSystem, LaunchSpec, fail, info, ok
 
 SERVER = Path(__file__).with_name("tiny_server.py")
 
 
-class Tiny(Database):
+class Tiny(ExternalSystem):
     name = "tiny"
     supports = frozenset({"read", "write"})
 
-    def launch(self, me, places, folder):
-        command = (sys.executable, str(SERVER), me.address, str(me.ports["client"]))
-        return Launch((*command, f"{folder}/data"))
+    def launch(self, node, addresses, directory):
+        command = (sys.executable, str(SERVER), node.address, str(node.ports["client"]))
+        return LaunchSpec((*command, f"{directory}/data"))
 
-    async def open_client(self, me, node, places, seen, *, pinned):
-        return await TinyClient.connect(places[node])
+    async def open_client(self, client_id, node, addresses, on_observation, *, pinned):
+        return await TinyClient.connect(addresses[node])
 
 
 class TinyClient:

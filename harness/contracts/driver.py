@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from random import Random
 from typing import Any, Protocol
 
 from msgspec import Struct
@@ -13,6 +14,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Nemesis, View
 from weaklink.harness.contracts.properties import Promise
 from weaklink.harness.contracts.service_time import Costs
+from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op
@@ -80,6 +82,10 @@ def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
     raise InfrastructureError("this system has no other version")
 
 
+ClientWrapper = Callable[[ClientCore, NodeId, Random], ClientCore]
+ClientFactory = Callable[[NodeId, NodeId, Random], ClientCore]
+
+
 class Setup(Struct, frozen=True):
     """All that a driver is told of a run. `nemesis` is the composition of all packages.
 
@@ -106,6 +112,12 @@ class Setup(Struct, frozen=True):
     promises: Sequence[Promise] = ()
     changed: Callable[[NodeId, Mapping[str, Any]], System] = unchanging
     moments: Sequence[str] = ()
+    wrap_client: ClientWrapper | None = None
+
+    def create_client(self, name: NodeId, home: NodeId, rng: Random) -> ClientCore:
+        """Create a workload client: the system's client, inside `wrap_client` if that is set."""
+        client = self.system.client(name, home, rng)
+        return self.wrap_client(client, name, rng) if self.wrap_client else client
 
 
 class Ending(Struct, frozen=True):

@@ -1,86 +1,111 @@
-"""A foreign database: a program that somebody else wrote, under the same plans as our systems.
+"""The adapter interface for systems whose nodes are external programs, such as databases.
 
-A `Database` says how one node of it is started, when it is ready, who leads, and what a client of
-it is. It is one file in systems/external/; docs/how-to/adapter.md has one. Its clients are cores as
-those of any System: an operation goes as a message to the node that it is meant for, where the live
-driver keeps a gateway that asks the database's own library, and comes back as a message. So
-recipes, time limits and pipelines are those of our own systems.
+An adapter subclasses `ExternalSystem` and implements two methods, `launch` and `open_client`. It
+declares its properties in three structs, and adds features by implementing the methods of the
+optional `Supports...` protocols. See docs/how-to/adapter.md.
 
-Databases run live. Programs in Python can be simulated, too, and some servers can stand beside
-their simulated world (`stands_beside`).
+The rest of the harness sees an ordinary client state machine (`Caller`). It sends each operation as
+a message to a gateway in the live driver, which calls the adapter's client and sends the completion
+back. Composite operations, timeouts and pipelining therefore work as for any other system.
 """
 
 from __future__ import annotations
 
 import secrets
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from enum import Enum, auto
 from functools import cache
 from random import Random
-from typing import Any, Protocol
+from types import MappingProxyType
+from typing import Any, Protocol, runtime_checkable
 
-from msgspec import UNSET, DecodeError, Struct, json
+from msgspec import UNSET, DecodeError, Struct, field, json
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import WeaklinkError, raised_at
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.properties import Promise
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientCore,
     Complete,
-    Core,
     Effect,
     Message,
     Observe,
     Send,
     SetTimer,
 )
-from weaklink.harness.contracts.system import System, everyone, plain
+from weaklink.harness.contracts.system import System, SystemCapabilities, everyone
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
 LIMIT = "limit"  # the only timer of a caller
 # How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.
 GO_BUGS = (r"^panic: runtime error", r"^fatal error: (concurrent map|sync: )")
+GO_CLOCK = "it is written in Go, and reads the clock without the C library"
 
 
-class Needed(Struct, frozen=True):
-    """What a host must have: a program's name, or the path of a file; and the package of Debian, or
-    else of PyPI, that brings it."""
+class HostRequirement(Struct, frozen=True):
+    """A program or file that must exist on a node's host.
 
-    what: str
+    Attributes:
+        name: The name of a program on the PATH, or the absolute path of a file.
+        package: The Debian package that provides it.
+        pypi: The PyPI package that provides it, if there is no Debian package.
+    """
+
+    name: str
     package: str = ""
     pypi: str = ""
 
 
-class Library(Struct, frozen=True):
-    """The Python module that clients are made with, and the package on PyPI that brings it."""
+class ClientLibrary(Struct, frozen=True):
+    """A Python library that an adapter's clients need.
+
+    Attributes:
+        module: The name to import.
+        package: The PyPI package that provides it.
+    """
 
     module: str
     package: str
 
 
-class Place(Struct, frozen=True):
-    """The address of a node's host, and the node's ports by the names in `Database.ports`."""
+class NodeAddress(Struct, frozen=True):
+    """Where a node listens.
+
+    Attributes:
+        name: The node's name, such as "n1".
+        address: The IP address of the node's host.
+        ports: The port numbers, by the names in `NodeSettings.ports`.
+    """
 
     name: NodeId
     address: str
     ports: Mapping[str, int]
 
     def at(self, port: str) -> str:
-        """Address and port as programs want them.
+        """Return "address:port" for a named port.
 
-        >>> Place("n1", "10.0.0.1", {"client": 2379}).at("client")
+        >>> NodeAddress("n1", "10.0.0.1", {"client": 2379}).at("client")
         '10.0.0.1:2379'
         """
         return f"{self.address}:{self.ports[port]}"
 
 
-class Launch(Struct, frozen=True):
-    """How a node is started: the files to be there before (path below its folder: text), the
-    command, and what it finds in its environment. All that it keeps is below `data` in its
-    folder, which a wipe takes away."""
+class LaunchSpec(Struct, frozen=True):
+    """How to start a node.
+
+    The node must store its data under `data` in its directory. Disk faults apply there, and a wipe
+    deletes it.
+
+    Attributes:
+        argv: The command, which runs in the node's directory.
+        files: The text of files to write first, by path relative to the node's directory.
+        environment: Environment variables for the command.
+    """
 
     argv: tuple[str, ...]
     files: Mapping[str, str] = {}
@@ -147,22 +172,34 @@ def in_order(elements: Iterable[Any]) -> list[Any]:
     return sorted(elements, key=lambda element: (type(element).__name__, element))
 
 
-Places = Mapping[NodeId, Place]
-Seen = Callable[[Op], None]
+NodeAddresses = Mapping[NodeId, NodeAddress]
+ObservationCallback = Callable[[Op], None]
 
 
-class Client(Protocol):
-    """A client of the database, at one node of it. It asks once: no retries, no second server,
-    unless the database's own promise is one of sessions that move."""
+class ExternalClient(Protocol):
+    """A client of an external system, connected to one node.
+
+    It must send each request once, without retries or failover, unless the system guarantees that
+    sessions can move between nodes.
+    """
 
     async def invoke(self, op: Op) -> Op:
-        """The completion: harness.history.op's ok, fail (certainly not done) or info (nobody
-        knows). Where it is cancelled, its time was over. What it raises is an outcome, too
-        (`outcome_of`)."""
+        """Perform an operation. The call is cancelled when the operation times out.
+
+        Args:
+            op: The invocation.
+
+        Returns:
+            The completion: `ok`, `fail` if the operation certainly had no effect, or `info` if its
+            outcome is unknown.
+
+        Raises:
+            Exception: Any exception completes a read as `fail`, and other operations as `info`.
+        """
         ...
 
     async def close(self) -> None:
-        """Close connections and end threads."""
+        """Close all connections and stop all threads."""
         ...
 
 
@@ -199,150 +236,337 @@ class Told(Struct, frozen=True, tag=True):
     op: Op
 
 
-class Database(System, ABC):
-    """A database, as a system: a subclass says what is its own, and plans name that class, whose
-    keyword arguments are options. It must have a `name`, what it `supports`, `launch` and
-    `open_client`. Its `nodes` and `managers` are processes of their own. Its `roles` are what
-    `role` may answer.
+class SimulationSupport(Enum):
+    """How the process simulator can run an external system."""
+
+    NONE = auto()
+    PYTHON = auto()  # The nodes may be Python programs, which run inside the simulation.
+    NATIVE_SERVER = auto()  # One native server that accepts connections and opens none.
+
+
+class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
+    """What an external system guarantees, and which faults and drivers apply to it.
+
+    Attributes:
+        reads_anywhere: Whether a read has the same guarantee at every node.
+        supports_relays: Whether nodes learn their peers' addresses only from `launch`, so that TCP
+            relays can be placed between them.
+        supports_peer_aliases: Whether each node may know its peers under different addresses.
+        has_terms: Whether the epoch in a `Role` is an election term with at most one leader.
+        clock_faults_unsupported_reason: Why a preloaded library cannot change the program's clock.
+            Empty if it can.
+        simulation: How the process simulator can run the nodes.
     """
 
-    # What it needs
-    needs: tuple[Needed, ...] = ()  # on each host
-    library: Library | None = None  # beside the controller
+    reads_anywhere: bool = False
+    supports_relays: bool = False
+    supports_peer_aliases: bool = False
+    has_terms: bool = False
+    clock_faults_unsupported_reason: str = ""
+    simulation: SimulationSupport = SimulationSupport.NONE
 
-    # Its processes. `launch` has their commands.
-    ports: Mapping[str, int] = {"client": 7000}  # with their usual numbers; clients use "client"
-    first: NodeId = ""  # the other nodes are started once this one is ready
-    deeds: Collection[str] = ()  # names in `stages` that start no process: see `do`
-    greeting: str = ""  # a node is not ready before its log says this
-    wait: float = 30.0  # seconds that a node may take to be ready
-    stop_signal: str = "SIGTERM"  # asks a node to end
-    restarts: bool | None = None  # a node that ends is started again; None: plans have no say
-    refuses_root: bool = False  # root is shown to it as `nobody`
-    may_be_python: bool = False  # only then can its nodes be simulated
-    replaced: frozenset[NodeId] = frozenset()  # members that were exchanged, and start as new ones
 
-    # Its network
-    relayed: bool = False  # nodes know their peers from `launch` alone, so relays can stand between
-    by_name: bool = False  # each node may know its peers by other addresses
-    at_localhost: bool = False  # on this machine, its nodes are to see one another at 127.0.0.1
-    reach: Sequence[str] = ()  # services of this machine that nodes use: "127.0.0.1:5432"
+class NodeSettings(Struct, frozen=True, kw_only=True):
+    """How the harness starts, monitors and stops the nodes of an external system.
 
-    # Its clients
-    reads: frozenset[str] = frozenset({"read", "elements"})  # operations that change nothing
-    keyless: frozenset[str] = frozenset()  # operations whose request does not name their key
-    timeout: Nanos = 2 * SECOND  # of an operation
-    limits: Mapping[str, Nanos] = {}  # of operations that have another timeout
-    # Slow clients, such as programs, are opened before the run. Their start is no operation's time,
-    # and one whose operation had no answer goes on with those of the next process.
-    slow_clients: bool = False
+    Attributes:
+        requirements: The programs and files that each host must have.
+        backup_requirements: Additional requirements of the commands from `SupportsBackup`.
+        ports: The named ports of a node, with their default numbers. Clients use "client".
+        bootstrap_node: A node that must be ready before the others start.
+        ready_log_pattern: Text that must appear in a node's log before the node is ready.
+        startup_timeout_s: How long a node may take to become ready, in seconds.
+        stop_signal: The signal for a graceful shutdown.
+        restart_on_exit: Whether a node that exits unexpectedly is restarted. None means that it is
+            not, and that plans have no option to change this.
+        run_as_non_root: Whether the program refuses to run as root. It then sees root as `nobody`.
+        fatal_log_patterns: Regular expressions for log lines that indicate a bug under any fault.
+        share_localhost: Whether nodes on the local machine must reach each other at 127.0.0.1.
+        host_services: Services on the local machine that nodes use, such as "127.0.0.1:5432".
+    """
 
-    # What it promises
-    reads_anywhere: bool = False  # a read promises the same at every node, also where it is pinned
-    dumps: bool = False  # nodes tell what they hold, so convergence is judged
-    has_terms: bool = False  # the epoch of a `role` is an election's term, with one winner at most
-    never_logs: tuple[str, ...] = ()  # patterns of lines that only a bug logs, under any fault
-    unpromised: Mapping[str, str] = {}  # kinds of faults that `weaklink explore` leaves out: why
+    requirements: tuple[HostRequirement, ...] = ()
+    backup_requirements: tuple[HostRequirement, ...] = ()
+    ports: Mapping[str, int] = field(default_factory=lambda: {"client": 7000})
+    bootstrap_node: NodeId = ""
+    ready_log_pattern: str = ""
+    startup_timeout_s: float = 30.0
+    stop_signal: str = "SIGTERM"
+    restart_on_exit: bool | None = None
+    run_as_non_root: bool = False
+    fatal_log_patterns: tuple[str, ...] = ()
+    share_localhost: bool = False
+    host_services: tuple[str, ...] = ()
 
-    # What faults can do to it
-    clockless: str = ""  # why no library can move its clock
-    backs_up: bool = False  # it has `backup` and `restore`
-    tools: tuple[Needed, ...] = ()  # what these two need on each host
 
+class ClientSettings(Struct, frozen=True, kw_only=True):
+    """How the harness runs the clients of an external system.
+
+    Attributes:
+        library: The Python library that clients need.
+        read_operations: The operations that change nothing. They complete as `fail` on a timeout;
+            all others complete as `info`.
+        keyless_operations: The operations whose requests do not include the key.
+        timeout: The time limit of an operation, in nanoseconds.
+        operation_timeouts: The time limits of operations that differ from `timeout`.
+        slow_start: Whether opening a client is slow. Such clients are opened before the run and
+            reused after a timeout, and their start-up does not count toward any time limit.
+    """
+
+    library: ClientLibrary | None = None
+    read_operations: frozenset[str] = frozenset({"read", "elements"})
+    keyless_operations: frozenset[str] = frozenset()
+    timeout: Nanos = 2 * SECOND
+    operation_timeouts: Mapping[str, Nanos] = {}
+    slow_start: bool = False
+
+
+class ExternalSystem(System):
+    """An adapter for a system whose nodes are external programs, such as a database.
+
+    A subclass must set `name` and `supports`, and implement `launch` and `open_client`. For further
+    features, it implements the methods of the `Supports...` protocols in this module.
+
+    Attributes:
+        capabilities: What the system guarantees, and which faults and drivers apply to it.
+        node_settings: How nodes are started, monitored and stopped.
+        client_settings: How clients are run.
+    """
+
+    capabilities: ExternalCapabilities = ExternalCapabilities()
+    node_settings: NodeSettings = NodeSettings()
+    client_settings: ClientSettings = ClientSettings()
     message: Any = Asked | Dropped | Begun | Answered | Told
-
-    def part(self, node: NodeId) -> Database:
-        """The database that a node is of: this one, unless it is made of several."""
-        return self
-
-    def stages(self) -> Sequence[Collection[NodeId]]:
-        """Who is started together, once all before them are ready. A name that is no node's is of
-        something that is to run to its end instead."""
-        others = [name for name in everyone(self) if name != self.first]
-        return [[self.first], others] if self.first else [others]
-
-    def stands_beside(self) -> bool:
-        """Whether a real one can stand beside a simulated world: a server that listens, and that
-        connects to nobody."""
-        return False
-
-    def url(self, place: Place) -> str:
-        """What the usual libraries take to reach a node."""
-        return place.at("client")
-
-    async def do(self, deed: str, places: Places) -> None:
-        """Do what one of its `deeds` says. Raises InfrastructureError where it fails: then it is
-        tried again."""
-
-    def urls(self, places: Places) -> Mapping[str, str]:
-        """What commands beside the clients may call nodes by, and what they stand for."""
-        return {name: self.url(place) for name, place in places.items() if place.ports}
+    drivers = MappingProxyType(
+        {DriverMode.SIM: DriverKind.PROCESS_SIM, DriverMode.LIVE: DriverKind.LIVE}
+    )
 
     @abstractmethod
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
-        """How to start this node, the first time or again. `folder` is its own, on its host."""
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        """Describe how to start a node, both initially and after it was stopped.
+
+        Args:
+            node: The node to start, and where it must listen.
+            addresses: The addresses at which this node reaches all nodes.
+            directory: The node's own directory on its host.
+
+        Returns:
+            The command, with its files and environment.
+        """
 
     @abstractmethod
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
-        """A client named `me` at this node: only there if `pinned`, since its operations named the
-        node. `seen` takes lines that complete nothing (harness.history.op.seen), from within the
-        loop. What it raises is an operation that was not sent."""
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Open a client.
 
-    async def ready(self, me: Place) -> bool:
-        """Whether this node serves, in a cluster that has just been started; asked once it takes
-        connections. May raise OSError or an error of the library, which mean no."""
-        return True
+        Args:
+            client_id: The client's name.
+            node: The node to connect to.
+            addresses: The addresses at which clients reach all nodes.
+            on_observation: Records an event that completes no operation, such as a watch
+                notification. Call it only from the event loop.
+            pinned: Whether the client must use only `node`, and not fail over or follow redirects.
 
-    def backup(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:
-        """The command that saves what the cluster holds to this file, on the host of a node that
-        runs."""
-        return ()
+        Returns:
+            The client.
 
-    def restore(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:
-        """The command that makes a node's `data`, where nothing is, of such a file."""
-        return ()
+        Raises:
+            Exception: Any exception makes the pending operation fail, because it was never sent.
+        """
 
-    async def role(self, me: Place) -> Role | None:
-        """What this node says it is; None where it does not say. Asked now and then."""
-        return None
+    def implements(self, protocol: type) -> bool:
+        """Return whether one of the optional protocols is available.
 
-    def unable(self, promise: Promise) -> Iterable[str]:
-        """Why this promise's question could not be asked, if so: nothing where it can."""
-        return (f"{self.name!r} cannot be asked: it takes `services`",)
+        Override this if the availability depends on the adapter's options.
+        """
+        return isinstance(self, protocol)
 
-    async def ask(
-        self, question: Mapping[str, Any], places: Places, words: Mapping[str, Any]
-    ) -> Any:
-        """The answer to a question of a promise, in terms of JSON. Raises whatever a library does
-        where it could not be asked."""
-        raise NotImplementedError
+    def service_of(self, node: NodeId) -> ExternalSystem:
+        """Return the adapter that runs a node: this one, unless it consists of `services`."""
+        return self
 
-    async def version(self, me: Place) -> str:
-        """The version of the program that this node runs, by its own word; "" where it does not
-        say. Asked before and after an upgrade."""
-        return ""
+    def startup_stages(self) -> Sequence[Collection[str]]:
+        """Return the start order, as groups that start once all earlier groups are ready.
 
-    async def dump(self, me: Place) -> Any:
-        """What this node holds, in terms of JSON: equal on two nodes that have applied the same
-        writes; None where the node holds no replica."""
-        return None
+        A name that is not a node is a setup task or a one-shot job, which must run to completion.
+        """
+        first = self.node_settings.bootstrap_node
+        others = [name for name in everyone(self) if name != first]
+        return [[first], others] if first else [others]
 
-    def node(self, me: NodeId, rng: Random) -> Core:
-        """Not used: nodes are programs of their own."""
-        raise AssertionError(f"{self.name} is a program, not a core")
+    def urls(self, addresses: NodeAddresses) -> Mapping[str, str]:
+        """Return the placeholders by which commands can refer to nodes, with their values."""
+        return {name: node_url(self, node) for name, node in addresses.items() if node.ports}
 
     def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
-        """A client that asks its home, or the node that an operation names."""
+        """Create the state machine that passes operations to clients from `open_client`."""
         return Caller(home, self)
 
+    @property
+    def reports_state(self) -> bool:
+        """Whether the adapter implements `SupportsStateDump`."""
+        return self.implements(SupportsStateDump)
 
-def foreign(system: System) -> Database | None:
-    """The database that a system is, whatever a workload has put around its clients; None for a
-    system of ours."""
-    inner = plain(system)
-    return inner if isinstance(inner, Database) else None
+
+@runtime_checkable
+class SupportsReadiness(Protocol):
+    """A readiness check. Without one, a node is ready as soon as it accepts connections."""
+
+    async def ready(self, node: NodeAddress, /) -> bool:
+        """Return whether a node can serve requests. Polled after it accepts connections.
+
+        Raises:
+            Exception: Any exception means that the node is not ready yet.
+        """
+        ...
+
+
+@runtime_checkable
+class SupportsRoles(Protocol):
+    """Role discovery, which lets faults target the `roles` that the system declares."""
+
+    async def role(self, node: NodeAddress, /) -> Role | None:
+        """Return the role that a node reports, or None if it reports none. Polled during a run."""
+        ...
+
+
+@runtime_checkable
+class SupportsStateDump(Protocol):
+    """Access to the state of each node, which enables the convergence checker."""
+
+    async def dump(self, node: NodeAddress, /) -> Any:
+        """Return a node's state as JSON-compatible data, or None if the node holds no replica.
+
+        Two nodes that have applied the same writes must return equal values.
+        """
+        ...
+
+
+@runtime_checkable
+class SupportsBackup(Protocol):
+    """Backup and restore, which the `restore` fault needs."""
+
+    def backup(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str, /
+    ) -> Sequence[str]:
+        """Return the command that saves the cluster's data, to run on a running node's host.
+
+        Args:
+            node: The node to take the backup from.
+            addresses: The addresses at which this node reaches all nodes.
+            directory: The node's own directory.
+            file: The path to write the backup to.
+        """
+        ...
+
+    def restore(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str, /
+    ) -> Sequence[str]:
+        """Return the command that creates a stopped node's `data` directory from a backup.
+
+        The arguments are the same as for `backup`.
+        """
+        ...
+
+
+@runtime_checkable
+class SupportsVersion(Protocol):
+    """Version reporting, which gives evidence that an upgrade took effect."""
+
+    async def version(self, node: NodeAddress, /) -> str:
+        """Return the version that a running node reports, or "" if it reports none."""
+        ...
+
+
+@runtime_checkable
+class SupportsMembership(Protocol):
+    """Replacement of cluster members, through the `replace-node` operation of the clients.
+
+    Attributes:
+        replaced_nodes: The nodes that were replaced. `launch` must start them as new members of the
+            existing cluster. The harness preserves this set across an upgrade.
+    """
+
+    replaced_nodes: frozenset[NodeId]
+
+
+@runtime_checkable
+class SupportsUrl(Protocol):
+    """Connection URLs for other services and commands. The default is "address:port"."""
+
+    def url(self, node: NodeAddress, /) -> str:
+        """Return the URL that client libraries use to connect to a node."""
+        ...
+
+
+@runtime_checkable
+class SupportsSetupTasks(Protocol):
+    """Steps in `startup_stages` that start no process.
+
+    Attributes:
+        setup_tasks: The names of these steps.
+    """
+
+    setup_tasks: Collection[str]
+
+    async def run_setup_task(self, name: str, addresses: NodeAddresses, /) -> None:
+        """Run one setup task.
+
+        Raises:
+            InfrastructureError: If the task failed. It is retried until the start-up timeout.
+        """
+        ...
+
+
+@runtime_checkable
+class SupportsQueries(Protocol):
+    """Execution of the queries in a plan's properties."""
+
+    def validate_query(self, promise: Promise, /) -> Iterable[str]:
+        """Return the reasons why a property's query cannot be executed, if there are any."""
+        ...
+
+    async def run_query(
+        self, query: Mapping[str, Any], addresses: NodeAddresses, placeholders: Mapping[str, Any], /
+    ) -> Any:
+        """Execute a query, and return its result as JSON-compatible data.
+
+        Args:
+            query: The query as written in the plan.
+            addresses: Addresses of all nodes that faults do not affect.
+            placeholders: The values of the placeholders in the query.
+
+        Raises:
+            Exception: Any exception means that the query could not be executed this time.
+        """
+        ...
+
+
+def node_url(system: ExternalSystem, node: NodeAddress) -> str:
+    """Return a node's connection URL, or "address:port" if the adapter defines none."""
+    return system.url(node) if isinstance(system, SupportsUrl) else node.at("client")
+
+
+async def check_ready(system: ExternalSystem, node: NodeAddress) -> bool:
+    """Run the adapter's readiness check, if it has one."""
+    return await system.ready(node) if isinstance(system, SupportsReadiness) else True
+
+
+async def fetch_role(system: ExternalSystem, node: NodeAddress) -> Role | None:
+    """Return a node's role, or None if the node or the adapter reports none."""
+    return await system.role(node) if isinstance(system, SupportsRoles) else None
+
+
+async def fetch_state(system: ExternalSystem, node: NodeAddress) -> Any:
+    """Return a node's state, or None if the node or the adapter reports none."""
+    return await system.dump(node) if isinstance(system, SupportsStateDump) else None
 
 
 class _Open(Struct, frozen=True):
@@ -357,8 +581,9 @@ class Caller:
     An operation whose time is over ends as `timeout`: fail where it only reads, else info.
     """
 
-    def __init__(self, home: NodeId, database: Database) -> None:
-        self._home, self._database = home, database
+    def __init__(self, home: NodeId, system: ExternalSystem) -> None:
+        self._home, self._settings = home, system.client_settings
+        self._startup_timeout = round(system.node_settings.startup_timeout_s * SECOND)
         self._open: dict[int, _Open] = {}  # by token
         self._tokens = 0
 
@@ -368,8 +593,8 @@ class Caller:
         pinned = op.node is not UNSET
         node = op.node if isinstance(op.node, str) else self._home
         limit = self._limit(op)
-        if self._database.slow_clients:  # until it has begun
-            limit += round(self._database.wait * SECOND)
+        if self._settings.slow_start:  # until it has begun
+            limit += self._startup_timeout
         self._open[self._tokens] = _Open(op, node, now + limit)
         return (Send(node, Asked(self._tokens, op, pinned)), self._alarm(now))
 
@@ -392,12 +617,12 @@ class Caller:
         effects: list[Effect] = []
         for token, open_ in late.items():
             del self._open[token]
-            ends = fail if open_.op.f in self._database.reads else info
+            ends = fail if open_.op.f in self._settings.read_operations else info
             effects += [Send(open_.node, Dropped(token)), Complete(ends(open_.op, "timeout"))]
         return [self._alarm(now), *effects]
 
     def _limit(self, op: Op) -> Nanos:
-        return self._database.limits.get(op.f, self._database.timeout)
+        return self._settings.operation_timeouts.get(op.f, self._settings.timeout)
 
     def _alarm(self, now: Nanos) -> Effect:
         """Wake up for the operation whose time is over first."""

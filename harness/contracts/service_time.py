@@ -11,7 +11,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import nearest
 from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.contracts.system import Carries, System, everyone, types_in
+from weaklink.harness.contracts.system import System, everyone, types_in
 from weaklink.harness.history.formatting import few
 from weaklink.harness.history.node_state import NodeId
 
@@ -23,7 +23,7 @@ class Costs(Struct, frozen=True):
     that it sends for it. `nodes`: how many times as long all of this takes these nodes.
 
     A kind is a message's tag in small letters, or `tag/operation` where one type of message carries
-    several operations (System.carries); the finer one counts. A message with several `entries`
+    several operations (see Carries); the finer one counts. A message with several `entries`
     costs so many times as much.
     """
 
@@ -122,7 +122,7 @@ def _hint(word: str, known: Mapping[str, Kind]) -> str:
 def kinds_of(system: System) -> dict[str, Kind]:
     """The kinds of a system's messages by name. Where two tags differ in capitals only, the one in
     small letters has the small name, and the other its own."""
-    carries: Mapping[type, Carries] = getattr(system, "carries", {})
+    carries = system.capabilities.carried_operations
     types = {_tag(type_): type_ for type_ in types_in(system.message)}
     kinds: dict[str, Kind] = {}
     for tag, type_ in types.items():

@@ -8,14 +8,17 @@ root.
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from random import Random
+from types import MappingProxyType
 from typing import Any, Protocol
 
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.system import System, plain
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
+from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 
 Body = dict[str, Any]
@@ -37,26 +40,30 @@ class Service(Protocol):
         ...
 
 
-class Speaking(System, Protocol):
-    """Such a system. `program` is the command of a node; a path in it is seen from where the run
-    was started. Its clients send and receive bodies."""
+class StdioSystem(System):
+    """A system whose nodes are programs that exchange JSON lines over stdin and stdout.
+
+    Its clients send and receive message bodies.
+
+    Attributes:
+        program: The command of a node. Paths are relative to the current directory.
+    """
 
     program: tuple[str, ...]
+    message: Any = Envelope
+    drivers = MappingProxyType({DriverMode.LIVE: DriverKind.LIVE})
 
+    @abstractmethod
     def greetings(self, me: NodeId) -> Sequence[Body]:
-        """What a node is told first. All nodes have answered the first before any is told the
-        next, and nothing else reaches a node before it has answered all."""
-        ...
+        """Return the initialization messages of a node, which it receives before any others.
 
+        Every node must reply to the first message before any node receives the second.
+        """
+
+    @abstractmethod
     def latency(self, rng: Random) -> Nanos:
-        """How long the next message takes from one node to another."""
-        ...
+        """Sample the latency of the next message between two nodes."""
 
+    @abstractmethod
     def new_services(self, rng: Random) -> Mapping[NodeId, Service]:
-        """New services for one run, by name."""
-        ...
-
-
-def speaks(system: System) -> bool:
-    """Whether a system's nodes are such programs."""
-    return hasattr(plain(system), "greetings")
+        """Create the built-in services for one run, by name."""

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 import sys
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from types import UnionType
-from typing import Any, Protocol, TypeVar, Union, get_args, get_origin
+from types import MappingProxyType, UnionType
+from typing import Any, ClassVar, Protocol, TypeVar, Union, get_args, get_origin
 
 from msgspec import Struct
 
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.history.node_state import NodeId
 
@@ -88,50 +90,140 @@ class Carries(Struct, frozen=True):
         return Carries(field, frozenset(command.__name__ for command in get_args(commands)))
 
 
+class SystemCapabilities(Struct, frozen=True, kw_only=True):
+    """What a system can do, beyond the operations in its `supports`.
+
+    Attributes:
+        states: The states that nodes report entering, such as "snapshot". Faults can wait for them.
+        shards: The number of shards that the keys are divided among. None if there are no shards.
+        enabling_options: For an unsupported operation, the option that would enable it. Validation
+            errors show it as a hint.
+        carried_operations: The message types that carry one of several operations, so that a plan
+            can give each operation its own service time.
+        reads_anywhere: Whether a read has the same guarantee at every node.
+        supports_relays: Whether traffic between nodes can be routed through the harness, which
+            allows network faults on a single host without network namespaces.
+        excluded_faults: The fault kinds that generated plans must not use, each with the reason.
+    """
+
+    states: frozenset[str] = frozenset()
+    shards: int | None = None
+    enabling_options: Mapping[str, str] = {}
+    carried_operations: Mapping[type, Carries] = {}
+    reads_anywhere: bool = True
+    supports_relays: bool = True
+    excluded_faults: Mapping[str, str] = {}
+
+
 @for_plans
-class System(Protocol):
-    """A replicated system. Made by a factory that is marked by `for_plans` and that a plan or
-    systems.REGISTRY names, with `nodes=3`.
+class System(ABC):
+    """The members that all systems under test have in common.
 
-    `nodes` are the replicas ("n1", "n2", ...), which a fault's "majority" counts; `managers` are
-    others with names of their own ("m1"), targets by role only. `supports` are the operations (f)
-    its clients can do, `roles` what its nodes call themselves in their Notes, for faults to aim at.
-    `message` and `record` are the msgspec types (tagged unions) of what goes over the wire and into
-    the write-ahead file.
+    Subclass one of the three kinds: `StateMachineSystem`, `ExternalSystem` or `StdioSystem`.
 
-    A system may have `carries`, a mapping from types of messages to Carries: a plan can then give
-    each operation a cost of its own (harness.contracts.service_time). `unlocks` says of operations
-    that it cannot do which option it would take; `shards` is how many parts its keys are shared out
-    among; `states` are what its nodes' Notes say that they begin. One that is made of several
-    services has `services`, the nodes of each by its name.
-
-    What most have alike, a class that inherits this need not say.
+    Attributes:
+        name: The name shown in results.
+        nodes: The replicas ("n1", "n2", ...). Fault targets such as `majority` count these.
+        managers: Auxiliary processes ("m1", ...), which faults target by role or by name.
+        services: The nodes of each service, if the system consists of named services.
+        supports: The operations (`f`) that clients can perform.
+        roles: The roles that nodes report, which faults can target.
+        message: The msgspec type (a tagged union) of the messages on the network.
+        capabilities: What else the system can do.
+        drivers: The driver that runs this kind of system in each mode that it supports.
     """
 
     name: str
     nodes: tuple[NodeId, ...]
     managers: tuple[NodeId, ...] = ()
+    services: Mapping[str, tuple[NodeId, ...]] = MappingProxyType({})
     supports: frozenset[str]
     roles: frozenset[str] = frozenset()
     message: Any
-    record: Any = None
+    capabilities: SystemCapabilities = SystemCapabilities()
+    drivers: ClassVar[Mapping[DriverMode, DriverKind]]
 
     def __init__(self, nodes: int | Sequence[NodeId] = 3) -> None:
         self.nodes = node_names(nodes) if isinstance(nodes, int) else tuple(nodes)
 
-    def node(self, me: NodeId, rng: Random) -> Core:
-        """A fresh core for one incarnation of a node or manager."""
-        ...
-
+    @abstractmethod
     def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
-        """A client named `me` that talks to `home` until that is unreachable. An invocation with
-        `op.node` set asks that node instead. The client ends an operation that takes too long: by
-        convention after the system's option `timeout`. No driver has such a limit."""
-        ...
+        """Create a client.
+
+        The client must time out its own operations; drivers impose no limit.
+
+        Args:
+            me: The client's name.
+            home: The node to send requests to, unless an operation sets `op.node`.
+            rng: The client's only source of randomness.
+        """
+
+    @property
+    def reports_state(self) -> bool:
+        """Whether nodes can report their state, which the convergence checker compares."""
+        return False
+
+
+class StateMachineSystem(System):
+    """A system whose nodes are state machines without I/O, which run simulated or live.
+
+    Attributes:
+        record: The msgspec type (a tagged union) of the records in the write-ahead log.
+    """
+
+    record: Any = None
+    drivers = MappingProxyType({DriverMode.SIM: DriverKind.SIM, DriverMode.LIVE: DriverKind.LIVE})
+
+    @abstractmethod
+    def node(self, me: NodeId, rng: Random) -> Core:
+        """Create the state machine for one incarnation of a node or manager.
+
+        Args:
+            me: The node's name.
+            rng: The node's only source of randomness.
+        """
 
     def invariants(self) -> Invariants:
-        """A new watcher for one run."""
+        """Create the invariant checker for one simulated run."""
         return NoInvariants()
+
+    @property
+    def reports_state(self) -> bool:
+        """Always true: every state machine has a `dump` method."""
+        return True
+
+    @property
+    def is_bundled(self) -> bool:
+        """Whether this system is part of Weaklink, so that the simulator can trust its effects."""
+        return type(self).__module__.startswith("weaklink.")
+
+
+class DelegatingSystem(StateMachineSystem):
+    """Forwards everything to another system. Subclass it to instrument nodes or invariants."""
+
+    def __init__(self, inner: StateMachineSystem) -> None:
+        self.inner = inner
+        self.name, self.nodes, self.managers = inner.name, inner.nodes, inner.managers
+        self.services, self.supports, self.roles = inner.services, inner.supports, inner.roles
+        self.message, self.record = inner.message, inner.record
+        self.capabilities = inner.capabilities
+
+    def node(self, me: NodeId, rng: Random) -> Core:
+        """Create a node of the inner system."""
+        return self.inner.node(me, rng)
+
+    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+        """Create a client of the inner system."""
+        return self.inner.client(me, home, rng)
+
+    def invariants(self) -> Invariants:
+        """Create the invariant checker of the inner system."""
+        return self.inner.invariants()
+
+    @property
+    def is_bundled(self) -> bool:
+        """Whether the inner system is part of Weaklink."""
+        return self.inner.is_bundled
 
 
 def types_in(union: Any) -> list[type]:
@@ -160,9 +252,3 @@ def managers_beside(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
 def everyone(system: System) -> Sequence[NodeId]:
     """All names that run as a process of their own: nodes, then managers."""
     return (*system.nodes, *system.managers)
-
-
-def plain(system: System) -> System:
-    """The system without what a workload has put around its clients (Workload.wrap)."""
-    inner: System = getattr(system, "unwrapped", system)
-    return inner

@@ -14,10 +14,10 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from weaklink.harness.base.errors import nearest, shortened
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.state_machine import Compact, Effect, Persist, Send, Snapshot
-from weaklink.harness.contracts.stdio_node import speaks
-from weaklink.harness.contracts.system import System, types_in
+from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.system import StateMachineSystem, System, types_in
 from weaklink.harness.history.node_state import NodeId
 
 SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"  # a type of message or record
@@ -79,10 +79,9 @@ def verb_of(moment: str) -> str:
 
 def why_never(moment: str, system: System) -> str:
     """Why this moment cannot come in this system; "" where it can."""
-    verb, has_cores = verb_of(moment), _has_cores(system)
-    names = _names(system) if has_cores else {}
+    verb, names = verb_of(moment), _names(system)
     if not verb:
-        words = {*system.roles, *getattr(system, "states", ()), *((ADDED, REMOVED) * has_cores)}
+        words = {*system.roles, *system.capabilities.states, *((ADDED, REMOVED) if names else ())}
         if moment in words:
             return ""
         hint = nearest(moment, words) if words else "try {logs: PATTERN} or {creates: FILE}"
@@ -91,11 +90,15 @@ def why_never(moment: str, system: System) -> str:
                 hint = f"did you mean {{{verb}: {moment}}}?"
                 break
         return f"no node of {system.name!r} ever says {moment!r}: {hint}"
-    able = (SENDS, RECEIVES, *OF_PROGRAMS) if speaks(system) else (*names,) or OF_PROGRAMS
+    able = (
+        (SENDS, RECEIVES, *OF_PROGRAMS)
+        if isinstance(system, StdioSystem)
+        else (*names,) or OF_PROGRAMS
+    )
     if verb not in able:
         return f"`{verb}` cannot be seen in {system.name!r}: use {nearest('', able)}"
     what = moment.removeprefix(f"{verb} ")
-    if has_cores and what not in (RARE, *map(str.lower, names[verb])):
+    if names and what not in (RARE, *map(str.lower, names[verb])):
         return f"no node of {system.name!r} ever {moment}: {nearest(what.title(), names[verb])}"
     return ""
 
@@ -103,9 +106,8 @@ def why_never(moment: str, system: System) -> str:
 def moments_of(built: System) -> list[Any]:
     """The values for `when` that are worth drawing for this system. Some come several times, so
     that a few roles are drawn as often as many types of messages."""
-    kinds: list[Sequence[Any]] = [sorted(_changing(built)), sorted(getattr(built, "states", ()))]
-    if _has_cores(built):
-        names = _names(built)
+    kinds: list[Sequence[Any]] = [sorted(_changing(built)), sorted(built.capabilities.states)]
+    if names := _names(built):
         if "add-node" in built.supports:
             kinds[0] = [*kinds[0], ADDED, REMOVED]
         kinds.append([{verb: name} for verb in (SENDS, RECEIVES) for name in names[verb]])
@@ -119,16 +121,14 @@ def moments_of(built: System) -> list[Any]:
 
 def rare_moments(built: System) -> list[Any]:
     """The values for `when` that stand for whatever the nodes of this system seldom do."""
-    names = _names(built) if _has_cores(built) else {}
+    names = _names(built)
     return [{verb: RARE} for verb, types in names.items() if types]
 
 
-def _has_cores(system: System) -> bool:
-    return foreign(system) is None and not speaks(system)
-
-
 def _names(system: System) -> dict[str, list[str]]:
-    """The names of types that each verb of cores takes."""
+    """Return the message and record types that each verb accepts; empty for programs."""
+    if not isinstance(system, StateMachineSystem):
+        return {}
     messages, records = (
         sorted({one.__name__ for one in types_in(union) if hasattr(one, "__name__")})
         for union in (system.message, system.record)
@@ -138,11 +138,10 @@ def _names(system: System) -> dict[str, list[str]]:
 
 def _changing(built: System) -> set[str]:
     """The roles that nodes may come to have. The only node of a service always has the same."""
-    database, services = foreign(built), getattr(built, "services", {})
-    if database is None or not services:
+    if not (isinstance(built, ExternalSystem) and built.services):
         return {*built.roles}
-    several = [nodes[0] for nodes in services.values() if len(nodes) > 1]
-    return {role for node in several for role in database.part(node).roles}
+    several = [nodes[0] for nodes in built.services.values() if len(nodes) > 1]
+    return {role for node in several for role in built.service_of(node).roles}
 
 
 class Awaited:

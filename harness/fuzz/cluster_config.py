@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
@@ -39,7 +39,7 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Mostly the smallest cluster. Only cores may also have one node, or more than they had: fewer
     nodes than a program expects make its quorums overlap more, and more nodes less."""
     system = build.system_of(plan)
-    if foreign(system) is None and takes_any_nodes(plan):
+    if not isinstance(system, ExternalSystem) and takes_any_nodes(plan):
         return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
     settings = build.settings_of(plan)
     sizes = {name: size for name, size in settings.items() if own_name(name) == "nodes"}
@@ -47,7 +47,7 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
         settings, max([plan.nodes, *sizes.values()])
     ):
         return plan
-    if plan.system.name != SERVICES:
+    if not system.services:
         return replace(plan, nodes=min(plan.nodes, boundary_values.SMALLEST))
     smallest = {
         name: boundary_values.SMALLEST
@@ -64,7 +64,7 @@ def _thresholds(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _times(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Bundled cores refuse times that do not go together, so these may be far from the usual."""
     system, settings = plan.system.name, build.settings_of(plan)
-    is_bundled = foreign(build.system_of(plan)) is None and not is_own(system)
+    is_bundled = not (isinstance(build.system_of(plan), ExternalSystem) or is_own(system))
     if not is_bundled or plan.driver == "live":
         return _tuned(plan, boundary_values.times(settings, rng))
     tries = (_tuned(plan, boundary_values.other_times(settings, rng)) for _ in range(TRIES))
@@ -86,11 +86,12 @@ def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """More clients, that stay where something goes wrong. Readers only where a read promises the
     same at every node. Readers see an old value soonest among few keys. Writers need many: a write
     that is never answered excuses much of what happens to its key."""
-    database = foreign(build.system_of(plan))
+    system = build.system_of(plan)
+    has_slow_clients = isinstance(system, ExternalSystem) and system.client_settings.slow_start
     readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
-    if plan.witnesses or plan.ops or (database and database.slow_clients):
+    if plan.witnesses or plan.ops or has_slow_clients:
         return plan
-    more = Witnesses(readers if database is None or database.reads_anywhere else 0, writers)
+    more = Witnesses(readers if system.capabilities.reads_anywhere else 0, writers)
     plan = replace(plan, witnesses=more, concurrency=plan.concurrency + len(more))
     keys = rng.choice((20, 50) if more.writers else (1, 2))
     return if_valid(_with_option(plan, "keys", keys), plan) if rng.random() < 0.6 else plan

@@ -8,7 +8,7 @@ from typing import Any
 
 from weaklink.harness.analysis.fault_intervals import LEADING
 from weaklink.harness.base.durations import MS, US, duration, serialize_duration
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import REPLACE, THAT_NODE
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.drivers.sim.options import Options
@@ -32,8 +32,7 @@ CUTS = ("one-way", "one-way", "bridge", "majorities-ring")
 
 def unpromised(plan: Plan) -> Mapping[str, str]:
     """Kinds of faults that are not drawn for a plan, and why: its database promises less then."""
-    database = foreign(build.system_of(plan))
-    return database.unpromised if database else {}
+    return build.system_of(plan).capabilities.excluded_faults
 
 
 def is_bound(fault: Named) -> bool:
@@ -43,7 +42,7 @@ def is_bound(fault: Named) -> bool:
 
 def _places(built: System) -> list[str]:
     """Whom a fault may aim at: nodes and roles, or services, their nodes and one of them."""
-    if services := getattr(built, "services", {}):
+    if services := built.services:
         some = [f"{name}.one" for name, nodes in services.items() if len(nodes) > 1]
         return [*services, *some, *everyone(built)]
     return [*built.nodes, *sorted(built.roles)]
@@ -57,12 +56,14 @@ class Faults:
         self._plan, self._rng = plan, rng
         self._built = built = build.system_of(plan)
         self._is_live = plan.driver == "live"
-        self._lasts = LIVE if self._is_live else PROGRAMS if foreign(built) else CORES
+        self._lasts = (
+            LIVE if self._is_live else PROGRAMS if isinstance(built, ExternalSystem) else CORES
+        )
         times = boundary_values.own_times(plan, {**build.settings_of(plan), **plan.tune})
         self._times = [time / MS for time in times]
         self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every
         self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))
-        self._one = self._focus if len(getattr(built, "services", ())) > 1 else "one"
+        self._one = self._focus if len(built.services) > 1 else "one"
         self._known = [fault for other in plans for fault in other.nemesis if not is_bound(fault)]
         self._usual = (*KINDS, "replace") if REPLACE in built.supports else KINDS
         kinds = {*self._usual, *(fault.name for fault in self._known)}.difference(unpromised(plan))
@@ -128,7 +129,7 @@ class Faults:
 
     def _usual_one(self, name: str) -> Named:
         rng, built = self._rng, self._built
-        services = sorted(getattr(built, "services", ()))
+        services = sorted(built.services)
         counts = () if len(services) > 1 else ("one", "minority", "majority", "all")
         is_near = rng.random() < self._near
         targets = self._focus if is_near else rng.choice([*_places(built), *counts])

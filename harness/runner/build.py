@@ -39,14 +39,15 @@ from weaklink.harness.base.options import (
 from weaklink.harness.base.plugins import of_checkout, own
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.checker import Checker, Online
-from weaklink.harness.contracts.driver import Driver, Setup, SystemSpec
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.driver import ClientWrapper, Driver, Setup, SystemSpec
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.op_templates import operations
 from weaklink.harness.contracts.properties import PYTHON, Promise, promises
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.stdio_node import speaks
+from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
+    StateMachineSystem,
     System,
     everyone,
     is_marked,
@@ -71,7 +72,7 @@ from weaklink.harness.plan.schema import (
 )
 from weaklink.harness.plan.tunables import Value, own_name, settings, tuned
 from weaklink.harness.runner import validation
-from weaklink.harness.runner.validation import fault_kind, says_what_it_holds
+from weaklink.harness.runner.validation import fault_kind
 from weaklink.harness.shell.command_set import Dialect
 from weaklink.harness.shell.default_commands import Operations
 
@@ -173,7 +174,7 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
     _refuse(plan, parts.mistakes)
     assert parts.load is not None and parts.system is not None
     asked = spec(plan, parts.load)
-    built = wrapped(parts.system, parts.load, lie)
+    built = parts.system
     faults = compose(parts.faults)
     online = _online(plan, parts.load)
     return Test(
@@ -191,9 +192,10 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
             promises=parts.promises,
             changed=partial(changed, asked),
             moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
+            wrap_client=client_wrapper(built, parts.load, lie),
         ),
         generator=_generator(plan, parts, faults, online),
-        checkers=_checkers(plan, parts, says_what_it_holds(built)),
+        checkers=_checkers(plan, parts, built.reports_state),
         has_processes=has_processes(plan, built),
         online=online,
         logs=_logs(plan, built),
@@ -213,7 +215,7 @@ def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
     plan = replace(plan, options={}, system=_sound(plan.system), workload=_sound(plan.workload))
     parts = _parts(plan, to_run=False)
     _refuse(plan, parts.mistakes)
-    has_dumps = says_what_it_holds(parts.system) if parts.system else bool(history.dumps)
+    has_dumps = parts.system.reports_state if parts.system else bool(history.dumps)
     return _checkers(plan, parts, has_dumps, to_run=False)
 
 
@@ -243,7 +245,7 @@ def _parts(plan: Plan, *, to_run: bool) -> _Parts:
         parts.system = parts.attempt("system", make_system, plan.system.options)
     if parts.load:
         parts.mistakes += validation.of_workload(plan, parts.load, parts.system)
-    _add_faults(plan, parts, getattr(services, "services", {}), to_run=to_run)
+    _add_faults(plan, parts, services.services if services else {}, to_run=to_run)
     for place, name in enumerate(plan.checkers):
         if to_run and is_own(name):
             parts.checkers[name] = parts.attempt(f"checkers.{place}", partial(_own_checker, name))
@@ -377,13 +379,16 @@ def system(spec: SystemSpec, *, is_given: bool = False) -> System:
         if not is_own(spec.name):
             raise
         raise _broke(f"system {spec.name!r}", error) from error
+    if not isinstance(built, StateMachineSystem | ExternalSystem | StdioSystem):
+        what = "must be a subclass of StateMachineSystem, ExternalSystem or StdioSystem"
+        raise UserError(f"system {spec.name!r}: {type(built).__name__} {what}")
     if lacking := [name for name in System.__annotations__ if not hasattr(built, name)]:
         lacks = ", ".join(lacking)
         raise UserError(f"system {spec.name!r}: {type(built).__name__} has no {lacks}")
     for field in ("supports", "roles"):
         if not isinstance(getattr(built, field), Set):
             raise UserError(f"system {spec.name!r}: {field}: expected a set, such as {{'a', 'b'}}")
-    if is_own(spec.name) and foreign(built) is None and not speaks(built):
+    if is_own(spec.name) and isinstance(built, StateMachineSystem):
         _check_types(spec.name, built)
     return built
 
@@ -394,7 +399,7 @@ def _arguments(factory: Callable[..., object], options: Mapping[str, Any]) -> Ma
     return options if cls is None else {"options": convert_options(cls, options)}
 
 
-def _check_types(name: str, system: System) -> None:
+def _check_types(name: str, system: StateMachineSystem) -> None:
     """Raises UserError where no process could send what the system sends, or keep what it keeps."""
     if system.message is None:
         raise UserError(f"system {name!r}: message: expected the types of what is sent")
@@ -423,7 +428,7 @@ def _unlike(value: Any, parameter: Parameter) -> str | None:
 def driver(plan: Plan, built: System | None, lie: Lie | None = None) -> Driver:
     """The driver that a plan asks for, sim or live; programs are simulated in a world of their
     own, to which the `lie` has to be taken."""
-    if plan.driver == "sim" and built and foreign(built):
+    if plan.driver == "sim" and isinstance(built, ExternalSystem):
         from weaklink.harness.drivers.process_sim.driver import WorldDriver
 
         return WorldDriver(plan, lie)
@@ -439,7 +444,7 @@ def driver(plan: Plan, built: System | None, lie: Lie | None = None) -> Driver:
 def has_processes(plan: Plan, built: System) -> bool:
     """Whether nodes are processes, with folders and logs, which may end by themselves: in a live
     run all are, in a simulated one programs."""
-    return plan.driver == "live" or foreign(built) is not None
+    return plan.driver == "live" or isinstance(built, ExternalSystem)
 
 
 def has_cores(plan: Plan) -> bool:
@@ -450,7 +455,7 @@ def has_cores(plan: Plan) -> bool:
 def simulates_own_code(plan: Plan, built: System) -> bool:
     """Whether code of the user's own decides a simulated history in the process that runs it."""
     names = [part.name for part in (plan.workload, *plan.nemesis)]
-    names += [] if foreign(built) else [plan.system.name]
+    names += [] if isinstance(built, ExternalSystem) else [plan.system.name]
     return plan.driver == "sim" and any(map(is_own, names))
 
 
@@ -583,30 +588,16 @@ def _fitting(known: Mapping[str, Variant], built: Workload) -> dict[str, Variant
     return fitting
 
 
-def wrapped(built: System, load: Workload, lie: Lie | None = None) -> System:
-    """A system with a workload's own clients around its own, where it has such; and outside of all
-    of them who is told a lie."""
-    load = load.for_system(built.supports)
-    return cast(System, _Wrapped(built, load, lie)) if load.wrap or lie else built
+def client_wrapper(system: System, load: Workload, lie: Lie | None = None) -> ClientWrapper | None:
+    """Return the function that wraps a client in the workload's client, and that in a mutation."""
+    wrap = load.for_system(system.supports).wrap
+    if lie is None:
+        return wrap
 
+    def wrap_with_mutation(client: ClientCore, name: NodeId, rng: Random) -> ClientCore:
+        return Believer(wrap(client, name, rng) if wrap else client, lie)
 
-class _Wrapped:
-    """A system whose clients are inside a workload's own (Workload.wrap); all else is as it is."""
-
-    def __init__(self, inner: System, load: Workload, lie: Lie | None) -> None:
-        self.unwrapped = inner
-        self._wrap = load.wrap
-        self._lie = lie
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.unwrapped, name)
-
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
-        """The system's client, wrapped."""
-        core = self.unwrapped.client(me, home, rng)
-        if self._wrap is not None:
-            core = self._wrap(core, me, rng)
-        return core if self._lie is None else Believer(core, self._lie)
+    return wrap_with_mutation
 
 
 def system_of(plan: Plan) -> System:
@@ -672,7 +663,7 @@ def _defaults(plan: Plan, name: str) -> Mapping[str, Any]:
 def changed(of: SystemSpec, node: NodeId, to: Mapping[str, Any]) -> System:
     """The system whose service with this node has these options, too. Raises what `system` does."""
     options: Mapping[str, Any] = of.options
-    service = next((s for s, n in getattr(system(of), "services", {}).items() if node in n), "")
+    service = next((s for s, n in system(of).services.items() if node in n), "")
     if service:
         there = options["services"][service]
         there = {there: {}} if isinstance(there, str) else there  # a database by its name alone
@@ -726,13 +717,17 @@ def _package(plan: Plan, fault: Named, place: int, name: str) -> Package:
 
 def _logs(plan: Plan, built: System) -> dict[NodeId, Logs]:
     """What each node must not log; also what only runs once, before the others."""
-    database = foreign(built)
-    once = [name for stage in database.stages() for name in stage] if database else []
-    service = {node: name for name, some in getattr(built, "services", {}).items() for node in some}
+    database = built if isinstance(built, ExternalSystem) else None
+    once = [name for stage in database.startup_stages() for name in stage] if database else []
+    service = {node: name for name, some in built.services.items() for node in some}
     rules = {}
     for node in dict.fromkeys((*everyone(built), *once)):
         rule = plan.logs + plan.logs.services.get(service.get(node, node), Logs())
-        known = database.part(node).never_logs if database and rule.known else ()
+        known = (
+            database.service_of(node).node_settings.fatal_log_patterns
+            if database and rule.known
+            else ()
+        )
         rules[node] = rule + Logs(known)
     return rules
 

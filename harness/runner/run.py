@@ -20,19 +20,18 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
 from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
 from weaklink.harness.contracts.driver import Ending, Status
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.redaction import Secrets
-from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.plan.schema import PROGRAM, Plan
 from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unread
 from weaklink.harness.runner import build
 from weaklink.harness.runner.health_check import DeadEnd
 from weaklink.harness.runner.log_monitor import Listener, logged
 from weaklink.harness.runner.run_options import OnStatus, Retention, RunOptions
-from weaklink.harness.runner.validation import says_what_it_holds
 from weaklink.harness.store.causal_trace import FILE as TRAIL
 from weaklink.harness.store.run_directory import (
     HISTORY,
@@ -93,7 +92,8 @@ class _Ran(Struct, frozen=True):
     @property
     def is_without_dumps(self) -> bool:
         """Whether all cores were asked what they hold, and none said it."""
-        has_some = self.ending.dumps or self.ending.unhealthy or foreign(self.test.setup.system)
+        is_external = isinstance(self.test.setup.system, ExternalSystem)
+        has_some = self.ending.dumps or self.ending.unhealthy or is_external
         return self.is_whole and not has_some
 
 
@@ -192,7 +192,7 @@ def _drive(
 ) -> Ending:
     """Run the test, and end its history with what nodes wrote to their files. These need a folder,
     also where the run keeps none."""
-    dead_end = DeadEnd() if foreign(test.setup.system) else None
+    dead_end = DeadEnd() if isinstance(test.setup.system, ExternalSystem) else None
     path = folder.path if folder else None
     with ExitStack() as stack:
         if path is None and (test.has_processes or _forbids_lines(test)):
@@ -342,12 +342,12 @@ def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[str]:
     if ran.alarm:
         yield _why_stopped(ran.alarm, checked)
     yield from (*ran.ending.notes, *one_sided(history), *unread(history))
-    if plan.system.name != SERVICES:  # of which each may serve without a majority
+    if not system.services:  # Each service may be available without a majority.
         yield from unable(history, system.nodes)
     yield from taken_twice(checked)
     if not hash_seed.is_fixed() and build.simulates_own_code(plan, system):
         yield hash_seed.UNFIXED
-    if (ran.is_without_dumps or not says_what_it_holds(system)) and not plan.promises:
+    if (ran.is_without_dumps or not system.reports_state) and not plan.promises:
         how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
         yield f"convergence is not judged: no node of this system says what it holds{how}"
     if sent := figures.get("messages_between_nodes"):

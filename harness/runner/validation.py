@@ -14,7 +14,12 @@ from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.external_system import Database, foreign
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    SimulationSupport,
+    SupportsBackup,
+    SupportsQueries,
+)
 from weaklink.harness.contracts.nemesis import (
     EXPENDABLE,
     OF_PROGRAMS,
@@ -25,7 +30,7 @@ from weaklink.harness.contracts.nemesis import (
     kind_of,
 )
 from weaklink.harness.contracts.properties import PYTHON, Promise
-from weaklink.harness.contracts.stdio_node import speaks
+from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import moments, why_never
@@ -46,19 +51,6 @@ def fault_kind(fault: str) -> str:
     return "packet" if fault == "slow" else fault if kind is None else kind.name
 
 
-def has_relays(system: System) -> bool:
-    """Whether something of the harness can lie between the nodes of this system, so that links are
-    disturbed also where all nodes share a network."""
-    database = foreign(system)
-    return database is None or database.relayed
-
-
-def says_what_it_holds(system: System) -> bool:
-    """Whether nodes can be asked for their state, so that convergence can be judged."""
-    database = foreign(system)
-    return not speaks(system) if database is None else database.dumps
-
-
 def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
     """Mistakes in what the workload asks of the system, the clients and `stop_on`."""
     if system and (strangers := load.roles - system.roles):
@@ -66,7 +58,7 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
         what = f"{plan.system.name!r} has no node nor role {min(strangers)!r}: {hint}"
         yield "workload.readers", what
     if system and (missing := load.for_system(system.supports).needs - system.supports):
-        if load.own and foreign(system):  # which has a name for each of them, rather than txn
+        if load.own and isinstance(system, ExternalSystem):  # It names them instead of using txn.
             missing = load.own - system.supports
         can, lacks = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
         what = f"{plan.system.name!r} cannot do {lacks}: it supports {can}"
@@ -74,10 +66,10 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
             if near := get_close_matches(f, sorted(system.supports), n=1):
                 what += f" (is {near[0]!r} meant to be {f!r}?)"
         yield "workload", what
-    database = foreign(system) if system else None
-    if database and load.keys > 1:
+    if isinstance(system, ExternalSystem) and load.keys > 1:
+        keyless = system.client_settings.keyless_operations
         # Whoever has a lock's token need not say which lock it is.
-        if unsaid := sorted((load.asks or load.needs) & database.keyless - {"release"}):
+        if unsaid := sorted((load.asks or load.needs) & keyless - {"release"}):
             what = f"it has {load.keys} keys, and {{key}} is missing in {', '.join(unsaid)}"
             yield "workload", f"{what}: write it there, or `keys: 1` here"
     given, handed = plan.system.options, load.system_options  # it judges by what it hands on
@@ -162,16 +154,18 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
     from weaklink.nemesis.target import nodes_named
 
     missing = sorted(nemesis.asks - system.supports)
-    shards, there = fault.options.get("shards", 0), getattr(system, "shards", None)
-    if missing and not (fault.name == "corrupt" and isinstance(system, Database)):  # see below
-        unlocks = getattr(system, "unlocks", {})
+    shards, there = fault.options.get("shards", 0), system.capabilities.shards
+    if missing and not (
+        fault.name == "corrupt" and isinstance(system, ExternalSystem)
+    ):  # see below
+        unlocks = system.capabilities.enabling_options
         options = ", ".join(sorted({unlocks[f] for f in missing if f in unlocks}))
         hint = f": that takes {options}" if options else ""
         what = f"{system.name!r} cannot do {', '.join(missing)}, which {fault.name} needs{hint}"
         yield field, what
     elif there is not None and shards > there:
         yield f"{field}.shards", f"{shards} are asked for, but {system.name!r} has {there} here"
-    if foreign(system) is None and not nemesis.needs.isdisjoint(OF_PROGRAMS):
+    if not isinstance(system, ExternalSystem) and not nemesis.needs.isdisjoint(OF_PROGRAMS):
         yield field, f"{fault.name} is for programs and databases, and {system.name!r} is neither"
     known = everyone(system)
     for option in ("targets", "links"):
@@ -189,7 +183,7 @@ def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> M
     from weaklink.nemesis import target
     from weaklink.nemesis.network import is_cut
 
-    known, services, database = everyone(system), getattr(system, "services", {}), foreign(system)
+    known, services = everyone(system), system.services
     drawn, there = target.alternatives(target.of(fault.options)), f"{field}.targets"
     groups = [*filter(target.has_words, drawn)]
     for group in groups:
@@ -207,10 +201,11 @@ def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> M
             yield there, f"there is no service {service!r}: {nearest(service, [*services])}"
             continue
         nodes, name = services[service] if service else system.nodes, repr(service or system.name)
-        if database and Save in nemesis.needs and not database.part(nodes[0]).backs_up:
+        owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
+        if owner and Save in nemesis.needs and not owner.implements(SupportsBackup):
             what = f"nobody says how to take a backup of {name}"
             yield field, f"{what}: a program's `backup` and `restore` do"
-        roles = database.part(nodes[0]).roles if database and service else system.roles
+        roles = owner.roles if owner and service else system.roles
         if word in ROLES and word not in roles:
             yield there, f"{name} has no {word}; its roles: {', '.join(sorted(roles)) or 'none'}"
         others = [node for node in known if node not in nodes]
@@ -222,13 +217,12 @@ def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> M
 
 def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
     """Questions of promises that nobody can answer."""
-    database = foreign(system) if system else None
     for place, promise in enumerate(promises):
         if promise.when == PYTHON:
             continue
-        if database:
+        if isinstance(system, SupportsQueries):
             field = f"promises.{place}.{promise.sentence}.{promise.when}"
-            yield from ((field, what) for what in database.unable(promise))
+            yield from ((field, what) for what in system.validate_query(promise))
         elif system:
             yield f"promises.{place}", f"{system.name!r} cannot be asked: that takes programs"
 
@@ -237,7 +231,7 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
     """Mistakes in the driver, its hosts, costs and options."""
     if plan.hosts != "local" and plan.driver == "sim":
         yield "hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)"
-    is_ours = system is not None and foreign(system) is None
+    is_ours = system is not None and not isinstance(system, ExternalSystem)
     if plan.options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
         what = "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`"
         yield "options.fabric", what
@@ -248,31 +242,31 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
         yield "costs", "only the simulator knows costs: a live run takes the time that it takes"
     elif system:
         yield from service_time.mistakes(plan.costs, system)
-    if isinstance(system, Database):
+    if isinstance(system, ExternalSystem):
         yield from _of_database(plan, system)
     elif system and plan.driver == "live" and plan.system.name.startswith("__main__:"):
         what = f"each node imports {short_name(plan.system.name)}: put it into a module of its own"
         yield "system", what
-    if system and speaks(system):
+    if isinstance(system, StdioSystem):
         yield from _of_speaking(plan, system)
     yield from _of_options(plan)
 
 
-def _of_database(plan: Plan, database: Database) -> Mistakes:
+def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
     """What nobody can do with a program of others'."""
     name, disk = database.name, plan.options.get("disk")
     if plan.driver == "sim":
-        parts = [database.part(node) for node in everyone(database)]
-        able = [part for part in parts if part.may_be_python or part.stands_beside()]
-        if other := next((part.name for part in parts if part not in able), ""):
+        parts = [database.service_of(node) for node in everyone(database)]
+        unable = (p.name for p in parts if p.capabilities.simulation is SimulationSupport.NONE)
+        if other := next(unable, ""):
             able_to = "as programs in Python and a single PostgreSQL, Redis or Valkey can"
             yield "driver", f"{other!r} cannot be simulated, {able_to}: `driver: live`"
-    if plan.options.get("fabric") == "proxy" and not database.relayed:
+    if plan.options.get("fabric") == "proxy" and not database.capabilities.supports_relays:
         what = f"{name!r} knows nothing of proxies: `fabric: nft`, or leave it out"
         yield "options.fabric", what
     for field, fault, kind in _known_faults(plan):
-        if kind == "clock" and database.clockless:
-            yield field, f"the clock of {name!r} cannot be moved: {database.clockless}"
+        if kind == "clock" and (why := database.capabilities.clock_faults_unsupported_reason):
+            yield field, f"the clock of {name!r} cannot be moved: {why}"
         if fault.name == "corrupt":
             what = f"nobody but {name!r} knows its records, and how a node comes back without them"
             yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
@@ -341,7 +335,7 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
     running = {"faults", "stats", "availability", "invariants", "nodes", *NOTHING, *own}
     running |= {short_name(name) for name in plan.checkers}
     running |= {str(sentence) for promise in plan.promises for sentence in promise}
-    running |= {"convergence"} if system is None or says_what_it_holds(system) else set()
+    running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
         field = f"expect.{name}"
         if name not in running and name in REGISTRY:

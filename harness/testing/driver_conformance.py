@@ -807,7 +807,7 @@ PROMISES: Mapping[str, tuple[Promise, ...]] = {
     ),
 }
 
-# What is different where nodes are programs (Database), whichever driver runs them. None: it is not
+# What is different where nodes are external programs, whichever driver runs them. None: it is not
 # promised.
 OF_PROGRAMS: Mapping[Promise, Promise | None] = {
     a_wiped_node_starts_with_nothing: partial(a_wiped_node_starts_with_nothing, "files", 1),

@@ -47,7 +47,12 @@ from weaklink.harness.contracts.state_machine import (
     Snapshot,
     dump_of,
 )
-from weaklink.harness.contracts.system import Carries, for_plans, node_names
+from weaklink.harness.contracts.system import (
+    Carries,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, info, ok, seen
 
@@ -234,8 +239,7 @@ class EchoInvariants:
                 raise InvariantViolated(f"{name} is broken")
 
 
-@for_plans
-class Echo:
+class Echo(StateMachineSystem):
     """The echo system; `timeout` is the clients' time limit."""
 
     name = "echo"
@@ -246,7 +250,7 @@ class Echo:
     )
     message: Any = Request | Reply | Number | There | Back
     record: Any = Value | Sum
-    carries: Mapping[type, Carries] = {Request: Carries("f", supports)}
+    capabilities = SystemCapabilities(carried_operations={Request: Carries("f", supports)})
 
     def __init__(self, nodes: int, timeout: str = "300ms", managers: int = 0) -> None:
         self.nodes = node_names(nodes)

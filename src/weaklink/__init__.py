@@ -64,10 +64,22 @@ if TYPE_CHECKING:
     from weaklink.harness.client.coroutine import Ask as Ask, Script as Script, Sleep as Sleep
     from weaklink.harness.contracts.checker import Result as Result, Verdict as Verdict
     from weaklink.harness.contracts.external_system import (
-        Database as Database,
-        Launch as Launch,
-        Library as Library,
-        Needed as Needed,
+        ClientLibrary as ClientLibrary,
+        ClientSettings as ClientSettings,
+        ExternalCapabilities as ExternalCapabilities,
+        ExternalClient as ExternalClient,
+        ExternalSystem as ExternalSystem,
+        HostRequirement as HostRequirement,
+        LaunchSpec as LaunchSpec,
+        NodeAddress as NodeAddress,
+        NodeSettings as NodeSettings,
+        SupportsBackup as SupportsBackup,
+        SupportsMembership as SupportsMembership,
+        SupportsReadiness as SupportsReadiness,
+        SupportsRoles as SupportsRoles,
+        SupportsStateDump as SupportsStateDump,
+        SupportsUrl as SupportsUrl,
+        SupportsVersion as SupportsVersion,
     )
     from weaklink.harness.contracts.findings import Finding as Finding
     from weaklink.harness.contracts.nemesis import (
@@ -92,7 +104,12 @@ if TYPE_CHECKING:
         SetTimer as SetTimer,
         dump_of as dump_of,
     )
-    from weaklink.harness.contracts.system import System as System, for_plans as for_plans
+    from weaklink.harness.contracts.system import (
+        StateMachineSystem as StateMachineSystem,
+        System as System,
+        SystemCapabilities as SystemCapabilities,
+        for_plans as for_plans,
+    )
     from weaklink.harness.contracts.workload import Workload as Workload
     from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
     from weaklink.harness.history.op import (
@@ -126,11 +143,14 @@ _HOMES = {
     "harness.base.durations": "SECOND duration",
     "harness.contracts.checker": "Result Verdict",
     "harness.contracts.findings": "Finding",
-    "harness.contracts.external_system": "Database Launch Library Needed",
+    "harness.contracts.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
+    " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"
+    " SupportsBackup SupportsMembership SupportsReadiness SupportsRoles SupportsStateDump"
+    " SupportsUrl SupportsVersion",
     "harness.contracts.nemesis": "BumpClock Crash Cut FillDisk Kill Pause Role Shape SlowDisk"
     " StrobeClock View",
     "harness.contracts.state_machine": "CancelTimer Core Note Persist Send SetTimer dump_of",
-    "harness.contracts.system": "System for_plans",
+    "harness.contracts.system": "StateMachineSystem System SystemCapabilities for_plans",
     "harness.contracts.workload": "Workload",
     "harness.base.errors": "InvariantViolated",
     "harness.history.history": "History dump_jsonl",

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import Any
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos, duration, interval
 from weaklink.harness.client.coroutine import Ask, Running, Script, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore, Core
-from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
+from weaklink.harness.contracts.system import (
+    Carries,
+    Invariants,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.administration import ADMINISTRATION, MOVES, Administrable, Administrator
@@ -40,7 +47,7 @@ PATIENT = 4  # times the timeout of other operations: how long an administrator'
 BREATH: Nanos = 20 * MS  # between two tries that found nobody ready
 
 
-class Craq(System):
+class Craq(StateMachineSystem):
     """`nodes` replicas in `chains` chains, shared out evenly in order; the last `spares` are in
     none until one is needed. The keys are shared out among the chains, too. A node that comes in,
     or comes back, takes its place where `join` says: at the tail, in the middle or at the head.
@@ -74,9 +81,14 @@ class Craq(System):
 
     name = "craq"
     roles: frozenset[str] = frozenset({"head", "middle", "tail", "manager"})
-    states = frozenset({"joining"})
     supports = OPERATIONS | ADMINISTRATION
-    carries: Mapping[type, Carries] = {Request: Carries("f", OPERATIONS), **ZooKeeper.carries}
+    capabilities = SystemCapabilities(
+        states=frozenset({"joining"}),
+        carried_operations={
+            Request: Carries("f", OPERATIONS),
+            **ZooKeeper.capabilities.carried_operations,
+        },
+    )
     message = Message | ZooKeeper.message
     record = Record | ZooKeeper.record
 
@@ -113,11 +125,9 @@ class Craq(System):
         if join not in PLACES:
             raise ValueError(f"join: expected one of {', '.join(PLACES)}, got {join!r}")
         self.first = first_layout(self.nodes, chains, spares)
-        self.shards = chains
-        self.unlocks: Mapping[str, str] = {}
-        if chains == 1:
-            self.supports = self.supports - MOVES
-            self.unlocks = dict.fromkeys(MOVES, "`chains: 2` or more")
+        hints = dict.fromkeys(MOVES, "`chains: 2` or more") if chains == 1 else {}
+        self.supports = self.supports.difference(hints)
+        self.capabilities = replace(self.capabilities, shards=chains, enabling_options=hints)
         self.join = join
         self.deciders = node_names(managers, "m")
         self.servers = node_names(ensemble, "z")

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.systems.external.clients.http import ByHttp, Http
 from weaklink.systems.external.clients.jsonl_process import ByLines
 from weaklink.systems.external.clients.outcome import Heard, Way
@@ -37,7 +37,7 @@ class Asking(Struct, frozen=True, forbid_unknown_fields=True):
     follow: bool | str = False
 
 
-def asking(spec: Asking, find: Callable[[str], Place | None] = lambda name: None) -> Way:
+def asking(spec: Asking, find: Callable[[str], NodeAddress | None] = lambda name: None) -> Way:
     """The way that a plan asks for; `find` gives the node of a name or address. Raises
     ValueError."""
     ways = ("http", "redis", "text", "sql", "command")
@@ -48,7 +48,7 @@ def asking(spec: Asking, find: Callable[[str], Place | None] = lambda name: None
     return Heard(_way(spec, find))
 
 
-def _way(spec: Asking, find: Callable[[str], Place | None]) -> Way:
+def _way(spec: Asking, find: Callable[[str], NodeAddress | None]) -> Way:
     if spec.http:
         return ByHttp(spec.http, spec.headers, spec.follow, find)
     if spec.redis:

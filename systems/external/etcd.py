@@ -51,14 +51,18 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, interval
 from weaklink.harness.contracts.external_system import (
     GO_BUGS,
-    Client,
-    Database,
-    Launch,
-    Library,
-    Needed,
-    Place,
-    Places,
-    Seen,
+    GO_CLOCK,
+    ClientLibrary,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
     error_text,
     in_order,
     value_of,
@@ -94,7 +98,7 @@ DEFINITE = {  # errors of the server that say that nothing was done
 }
 
 
-class Etcd(Database):
+class Etcd(ExternalSystem):
     """A cluster of etcd. `read_mode`: strong or serializable; `timeout` is an operation's,
     `patience` that of who waits for a lock; `lease`: of a lock's holder, in seconds, which etcd may
     make longer. `snapshot_every` is its --snapshot-count. `binary` is the program, for another
@@ -105,15 +109,22 @@ class Etcd(Database):
         {"read", "write", "cas", "add", "elements", "lock", "unlock", "write-locked", REPLACE}
         | {"range", "transact", "grant", "revoke", "compact", report.FOLLOW}
     )
-    reads = Database.reads | {"range", report.FOLLOW}
     roles = frozenset({"leader", "follower"})
-    clockless = "it is written in Go, and asks the kernel itself for the time"
-    library = Library("httpx", "httpx")
-    ports: Mapping[str, int] = {"client": 2379, "peer": 2380}
-    dumps = has_terms = reads_anywhere = True
-    never_logs = (*GO_BUGS, "data inconsistency", "conflict with committed entry")
-    backs_up = True
-    tools = (Needed("etcdctl", pypi=DISTRO),)
+    capabilities = ExternalCapabilities(
+        reads_anywhere=True,
+        has_terms=True,
+        clock_faults_unsupported_reason=GO_CLOCK,
+    )
+    node_settings = NodeSettings(
+        backup_requirements=(HostRequirement("etcdctl", pypi=DISTRO),),
+        ports={"client": 2379, "peer": 2380},
+        fatal_log_patterns=(*GO_BUGS, "data inconsistency", "conflict with committed entry"),
+    )
+    client_settings = ClientSettings(
+        library=ClientLibrary("httpx", "httpx"),
+        read_operations=frozenset({"read", "elements", "range", report.FOLLOW}),
+    )
+    replaced_nodes: frozenset[NodeId] = frozenset()
 
     def __init__(
         self,
@@ -138,32 +149,35 @@ class Etcd(Database):
         super().__init__(nodes)
         self._snapshot_every = snapshot_every
         self.read_mode = READ_MODES[read_mode]
-        self.timeout = interval(timeout)
-        self.limits = {"lock": interval(patience), REPLACE: HEALTHY}
+        timeouts = {"lock": interval(patience), REPLACE: HEALTHY}
+        self.client_settings = replace(
+            self.client_settings, timeout=interval(timeout), operation_timeouts=timeouts
+        )
         self.lease = lease
         self.binary = str(Path(binary).absolute()) if "/" in binary else binary
-        self.needs = (Needed(self.binary, "etcd-server"),)
+        server = HostRequirement(self.binary, "etcd-server")
         if binary == DISTRO:
             self.binary = f"{PACKAGED}/etcd"
-            self.needs = (Needed(self.binary, pypi=DISTRO),)
+            server = HostRequirement(self.binary, pypi=DISTRO)
+        self.node_settings = replace(self.node_settings, requirements=(server,))
         self._heartbeat = interval(heartbeat) // MS
         self._election = interval(election_timeout) // MS
 
-    def url(self, place: Place) -> str:
+    def url(self, node: NodeAddress) -> str:
         """That of its gateway for JSON."""
-        return f"http://{place.at('client')}"
+        return f"http://{node.at('client')}"
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start etcd: with one command each time, since a node that has data goes on from
         it."""
-        return Launch(
+        return LaunchSpec(
             (
-                *(self.binary, "--name", me.name, "--data-dir", f"{folder}/data"),
-                *("--listen-peer-urls", f"http://{me.at('peer')}"),
-                *("--listen-client-urls", f"http://{me.at('client')}"),
-                *("--advertise-client-urls", f"http://{me.at('client')}"),
-                *(*_founding(me, places), "--initial-cluster-state"),
-                "existing" if me.name in self.replaced else "new",
+                *(self.binary, "--name", node.name, "--data-dir", f"{directory}/data"),
+                *("--listen-peer-urls", f"http://{node.at('peer')}"),
+                *("--listen-client-urls", f"http://{node.at('client')}"),
+                *("--advertise-client-urls", f"http://{node.at('client')}"),
+                *(*_founding(node, addresses), "--initial-cluster-state"),
+                "existing" if node.name in self.replaced_nodes else "new",
                 *("--heartbeat-interval", str(self._heartbeat)),
                 *("--election-timeout", str(self._election)),
                 *("--snapshot-count", str(self._snapshot_every)),
@@ -171,45 +185,55 @@ class Etcd(Database):
             )
         )
 
-    def backup(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:
+    def backup(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
+    ) -> Sequence[str]:
         """A snapshot of what this member has applied, which may be behind the others."""
-        return "etcdctl", "--endpoints", f"http://{me.at('client')}", "snapshot", "save", file
+        return "etcdctl", "--endpoints", f"http://{node.at('client')}", "snapshot", "save", file
 
-    def restore(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:
+    def restore(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
+    ) -> Sequence[str]:
         """Each member makes its data of the snapshot, as one of a new cluster."""
-        made = file, "--name", me.name, *_founding(me, places)
-        return "sh", "-c", RESTORE, f"{folder}/data", *made
+        made = file, "--name", node.name, *_founding(node, addresses)
+        return "sh", "-c", RESTORE, f"{directory}/data", *made
 
-    async def ready(self, me: Place) -> bool:
+    async def ready(self, node: NodeAddress) -> bool:
         """Whether a linearizable read works: then the node knows a leader, and the leader a
         majority."""
-        await _once(me, "kv/range", {"key": _code("ready")})
+        await _once(node, "kv/range", {"key": _code("ready")})
         return True
 
-    async def role(self, me: Place) -> Role | None:
+    async def role(self, node: NodeAddress) -> Role | None:
         """The role and term by the node's Raft. `maintenance/status` will not do: its term is that
         of the last entry applied, so a new leader says the term of the one before it."""
-        async with Connection(me, limit=1.0) as http:
+        async with Connection(node, limit=1.0) as http:
             raft = (await http.request("GET", "/debug/vars")).json()["raft.status"]
         return Role("leader" if raft["raftState"] == "StateLeader" else "follower", raft["term"])
 
-    async def version(self, me: Place) -> str:
+    async def version(self, node: NodeAddress) -> str:
         """The server's version, such as 3.4.23."""
-        async with Connection(me, limit=1.0) as http:
+        async with Connection(node, limit=1.0) as http:
             return str((await http.request("GET", "/version")).json()["etcdserver"])
 
-    async def dump(self, me: Place) -> Any:
+    async def dump(self, node: NodeAddress) -> Any:
         """All keys and values at this node, without asking another."""
         everything = {"key": _code("\0"), "range_end": _code("\0"), "serializable": True}
-        answer = await _once(me, "kv/range", everything)
+        answer = await _once(node, "kv/range", everything)
         kvs = answer.get("kvs", ())
         return {_text(kv["key"]): _text(kv.get("value", "")) for kv in kvs}
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client with a connection of its own; there is no session to open."""
-        return EtcdClient(self, node, places)
+        return EtcdClient(self, node, addresses)
 
 
 class Refused(Exception):
@@ -219,7 +243,7 @@ class Refused(Exception):
 class EtcdClient:
     """One client at one node."""
 
-    def __init__(self, etcd: Etcd, node: NodeId, places: Places) -> None:
+    def __init__(self, etcd: Etcd, node: NodeId, places: NodeAddresses) -> None:
         self._etcd, self._node, self._places = etcd, node, places
         self._http = Connection(places[node])
         self._held: dict[Any, tuple[str, str, int]] = {}  # by lock: its key, lease and token
@@ -228,7 +252,7 @@ class EtcdClient:
     async def invoke(self, op: Op) -> Op:
         """One operation; its outcome by the table of docs/reference/databases.md."""
         does = getattr(self, f"_{op.f.replace('-', '_')}")
-        reads = op.f in Etcd.reads
+        reads = op.f in Etcd.client_settings.read_operations
         try:
             done: Op = await does(op)
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
@@ -373,7 +397,7 @@ class EtcdClient:
             await self._when_healthy("cluster/member/remove", {"ID": member})
         if old or not own:
             await self._when_healthy("cluster/member/add", {"peerURLs": [peer]})
-        self._etcd.replaced |= {op.value}
+        self._etcd.replaced_nodes |= {op.value}
         return ok(op, op.value)
 
     async def _when_healthy(self, path: str, request: Mapping[str, Any]) -> None:
@@ -510,14 +534,14 @@ def _response(result: Mapping[str, Any], at: int) -> report.Response:
     return report.Response(tuple(events), not (events or error), revision, at, error)
 
 
-def _founding(me: Place, places: Places) -> Sequence[str]:
+def _founding(me: NodeAddress, places: NodeAddresses) -> Sequence[str]:
     """What a member is told of the cluster that it founds with the others."""
     cluster = ",".join(f"{p.name}=http://{p.at('peer')}" for p in places.values())
     own = f"http://{me.at('peer')}"
     return "--initial-advertise-peer-urls", own, "--initial-cluster", cluster
 
 
-async def _once(me: Place, path: str, request: Mapping[str, Any]) -> dict[str, Any]:
+async def _once(me: NodeAddress, path: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Ask over a new connection."""
     async with Connection(me, limit=1.0) as http:
         return await _post(http, path, request)

@@ -20,13 +20,16 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from msgspec import json
 
 from weaklink.harness.contracts.external_system import (
-    Client,
-    Launch,
-    Library,
-    Needed,
-    Place,
-    Places,
-    Seen,
+    ClientLibrary,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
 )
 from weaklink.harness.drivers.live.hosts.probe import GALERA
 from weaklink.harness.history.node_state import NodeId
@@ -65,19 +68,25 @@ class Galera(sql.SqlDatabase):
     such as {innodb_snapshot_isolation: on, wsrep_sync_wait: 15}."""
 
     name = "galera"
-    reads_anywhere = True
-    # Not "Inconsistency detected": a node whose disk is full is voted out with these words, too.
-    never_logs = ("got signal 11", "Could not execute .* HA_ERR_(KEY_NOT_FOUND|FOUND_DUPP_KEY)")
     words = WORDS
     levels = ("read uncommitted", "read committed", "repeatable read", "serializable")
-    needs = (
-        Needed("mariadbd", "mariadb-server"),
-        Needed(str(GALERA), "galera-4"),
-        Needed("rsync", "rsync"),
+    capabilities = ExternalCapabilities(reads_anywhere=True)
+    node_settings = NodeSettings(
+        requirements=(
+            HostRequirement("mariadbd", "mariadb-server"),
+            HostRequirement(str(GALERA), "galera-4"),
+            HostRequirement("rsync", "rsync"),
+        ),
+        ports={"client": 3306, "group": 4567, "ist": 4568, "sst": 4444},
+        startup_timeout_s=60.0,
+        run_as_non_root=True,
+        # Not "Inconsistency detected": a node whose disk is full is evicted with that message, too.
+        fatal_log_patterns=(
+            "got signal 11",
+            "Could not execute .* HA_ERR_(KEY_NOT_FOUND|FOUND_DUPP_KEY)",
+        ),
     )
-    library = Library("asyncmy", "asyncmy")
-    ports: Mapping[str, int] = {"client": 3306, "group": 4567, "ist": 4568, "sst": 4444}
-    wait = 60.0
+    client_settings = ClientSettings(library=ClientLibrary("asyncmy", "asyncmy"))
 
     def __init__(
         self,
@@ -93,15 +102,16 @@ class Galera(sql.SqlDatabase):
         )
         self._begun: set[NodeId] = set()
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start a node; the first time with its tables of users."""
+        members = ",".join(member.at("group") for member in addresses.values())
         settings = {
-            "datadir": f"{folder}/data",
-            "tmpdir": f"{folder}/tmp",
+            "datadir": f"{directory}/data",
+            "tmpdir": f"{directory}/tmp",
             "socket": "../my.sock",  # from its data, since a whole path may be too long
-            "pid_file": f"{folder}/my.pid",
-            "bind_address": me.address,
-            "port": str(me.ports["client"]),
+            "pid_file": f"{directory}/my.pid",
+            "bind_address": node.address,
+            "port": str(node.ports["client"]),
             "skip_name_resolve": "on",
             "innodb_log_file_size": "16M",
             "innodb_buffer_pool_size": "64M",
@@ -111,24 +121,24 @@ class Galera(sql.SqlDatabase):
             "wsrep_on": "on",
             "wsrep_provider": str(GALERA),
             "wsrep_cluster_name": "weaklink",
-            "wsrep_cluster_address": f"gcomm://{','.join(p.at('group') for p in places.values())}",
-            "wsrep_node_name": me.name,
-            "wsrep_node_address": me.at("group"),
+            "wsrep_cluster_address": f"gcomm://{members}",
+            "wsrep_node_name": node.name,
+            "wsrep_node_address": node.at("group"),
             "wsrep_sst_method": "rsync",
-            "wsrep_sst_receive_address": me.at("sst"),
-            "wsrep_provider_options": f'"gmcast.listen_addr=tcp://{me.at("group")}; '
-            f'ist.recv_addr={me.at("ist")}; gcache.size=32M; {" ".join(QUICK.split())}"',
+            "wsrep_sst_receive_address": node.at("sst"),
+            "wsrep_provider_options": f'"gmcast.listen_addr=tcp://{node.at("group")}; '
+            f'ist.recv_addr={node.at("ist")}; gcache.size=32M; {" ".join(QUICK.split())}"',
             **self._settings,
         }
         files = {"my.cnf": "\n".join(["[mysqld]", *(f"{k}={v}" for k, v in settings.items()), ""])}
-        if me.name not in self._begun:
-            self._begun.add(me.name)
-            files |= self._first(me.name)
-        return Launch(("sh", "-c", START), files)
+        if node.name not in self._begun:
+            self._begun.add(node.name)
+            files |= self._first(node.name)
+        return LaunchSpec(("sh", "-c", START), files)
 
-    def url(self, place: Place) -> str:
+    def url(self, node: NodeAddress) -> str:
         """That of the clients' database."""
-        return f"mysql://weaklink:{self._password}@{place.at('client')}/weaklink"
+        return f"mysql://weaklink:{self._password}@{node.at('client')}/weaklink"
 
     def _first(self, name: NodeId) -> dict[str, str]:
         """The files of a node that was down together with all others, before any transaction."""
@@ -145,23 +155,29 @@ class Galera(sql.SqlDatabase):
             f"view_id: 3 {ids[self.nodes[0]]} 1\nbootstrap: 0\n{members}#vwend\n",
         }
 
-    async def ready(self, me: Place) -> bool:
+    async def ready(self, node: NodeAddress) -> bool:
         """A node that is in step with all others, and has the tables."""
-        with closing(await self.connect(me)) as session:
+        with closing(await self.connect(node)) as session:
             state = dict(await session.run("show status like 'wsrep%%'"))
             if state["wsrep_ready"] != "ON" or state["wsrep_cluster_size"] != str(len(self.nodes)):
                 return False
-            if me.name == self.nodes[0]:
+            if node.name == self.nodes[0]:
                 await self.prepare(session)
             return await self.has_tables(session)
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client of this node."""
-        return sql.SqlClient(node, WORDS, lambda: self.connect(places[node]))
+        return sql.SqlClient(node, WORDS, lambda: self.connect(addresses[node]))
 
-    async def connect(self, place: Place) -> Session:
+    async def connect(self, place: NodeAddress) -> Session:
         """A connection to this node."""
         return await Session.connect(self.url(place), place)
 
@@ -169,12 +185,12 @@ class Galera(sql.SqlDatabase):
 class Session:
     """A connection to MariaDB or MySQL, or to what speaks as they do."""
 
-    def __init__(self, place: Place, connection: Any) -> None:
+    def __init__(self, place: NodeAddress, connection: Any) -> None:
         self.node, self._connection = place.name, connection
         self.changed: int | None = None
 
     @classmethod
-    async def connect(cls, url: str, place: Place) -> Session:
+    async def connect(cls, url: str, place: NodeAddress) -> Session:
         """Connect; what stands behind `?` are options of asyncmy, such as init_command. Raises
         Failed."""
         import asyncmy

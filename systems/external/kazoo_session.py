@@ -27,7 +27,7 @@ from kazoo.protocol import serialization as wire
 from kazoo.protocol.states import EventType, KazooState, KeeperState
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.external_system import Seen
+from weaklink.harness.contracts.external_system import ObservationCallback
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import seen as line
 
@@ -133,7 +133,9 @@ class Session:
     `seen` is told in the loop of watch events, and of the session: opened, moved, expired, closed.
     """
 
-    def __init__(self, hosts: Mapping[str, NodeId], timeout_s: float, seen: Seen) -> None:
+    def __init__(
+        self, hosts: Mapping[str, NodeId], timeout_s: float, seen: ObservationCallback
+    ) -> None:
         self._loop = asyncio.get_running_loop()
         self._nodes, self._seen = hosts, seen
         self._connected = asyncio.Event()

@@ -12,8 +12,17 @@ from contextlib import ExitStack, closing, suppress
 from typing import Any
 
 from msgspec import json
+from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import Client, Launch, Needed, Place, Places, Seen
+from weaklink.harness.contracts.external_system import (
+    ExternalCapabilities,
+    ExternalClient,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
+)
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
@@ -32,13 +41,21 @@ class Patroni(Postgres):
     {synchronous_mode: on}; `settings` are PostgreSQL's."""
 
     name = "patroni"
-    needs = (*Postgres.needs, Needed("patroni", pypi="patroni[raft,psycopg2-binary]"))
-    ports: Mapping[str, int] = {"client": 5432, "rest": 8008, "raft": 2222}
-    wait = 60.0
-    stop_signal = "SIGTERM"
-    unpromised: Mapping[str, str] = {
-        "packet": "a standby whose connection hangs after heavy loss waits for TCP to give up"
-    }
+    capabilities = ExternalCapabilities(
+        excluded_faults={
+            "packet": "a standby whose connection hangs after heavy loss waits for TCP to give up"
+        }
+    )
+    node_settings = replace(
+        Postgres.node_settings,
+        requirements=(
+            *Postgres.node_settings.requirements,
+            HostRequirement("patroni", pypi="patroni[raft,psycopg2-binary]"),
+        ),
+        ports={"client": 5432, "rest": 8008, "raft": 2222},
+        startup_timeout_s=60.0,
+        stop_signal="SIGTERM",
+    )
 
     def __init__(
         self,
@@ -55,18 +72,18 @@ class Patroni(Postgres):
         )
         self._dynamic = dynamic or {}
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start a node's Patroni, which starts its PostgreSQL."""
         user = {"username": "postgres", "password": self._password}
         parameters = {"wal_log_hints": "on", "unix_socket_directories": "", **self._settings}
         configuration = {
             "scope": "weaklink",
-            "name": me.name,
-            "restapi": {**_at(me, "rest"), "authentication": user},
+            "name": node.name,
+            "restapi": {**_at(node, "rest"), "authentication": user},
             "raft": {
-                "data_dir": f"{folder}/data/raft",
-                "self_addr": me.at("raft"),
-                "partner_addrs": [p.at("raft") for p in places.values() if p.name != me.name],
+                "data_dir": f"{directory}/data/raft",
+                "self_addr": node.at("raft"),
+                "partner_addrs": [p.at("raft") for p in addresses.values() if p.name != node.name],
                 "password": self._password,
             },
             "bootstrap": {
@@ -80,34 +97,42 @@ class Patroni(Postgres):
                 "initdb": [{"encoding": "UTF8"}, {"locale": "C"}],
             },
             "postgresql": {
-                **_at(me, "client"),
-                "data_dir": f"{folder}/data/pg",
-                "pgpass": f"{folder}/pgpass",
+                **_at(node, "client"),
+                "data_dir": f"{directory}/data/pg",
+                "pgpass": f"{directory}/pgpass",
                 "authentication": {"superuser": user, "replication": user},
                 "pg_hba": LINES.splitlines(),
             },
         }
-        return Launch(
+        return LaunchSpec(
             ("sh", "-c", f"{SAME_VERSION}exec patroni patroni.yaml"),
             {"patroni.yaml": json.encode(configuration).decode()},
         )
 
-    async def role(self, me: Place) -> Role | None:
+    async def role(self, node: NodeAddress) -> Role | None:
         """The role that the node itself reports, and its timeline."""
-        with closing(await self.connect(me)) as session:
+        with closing(await self.connect(node)) as session:
             lines = await session.run("select timeline_id from pg_control_checkpoint()")
             return Role("follower" if await follows(session) else "leader", lines[0][0])
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client of the primary, or of the node that its operations name."""
         if pinned:
-            return await super().open_client(me, node, places, seen, pinned=True)
-        order = [places[node], *(place for place in places.values() if place.name != node)]
+            return await super().open_client(
+                client_id, node, addresses, on_observation, pinned=True
+            )
+        order = [addresses[node], *(place for place in addresses.values() if place.name != node)]
         return sql.SqlClient(node, WORDS, lambda: self._primary(order))
 
-    async def _primary(self, places: Sequence[Place]) -> Session:
+    async def _primary(self, places: Sequence[NodeAddress]) -> Session:
         """A connection to the first node that says it is the primary. Raises Failed."""
         for place in places:
             with suppress(sql.Failed), ExitStack() as unless_primary:
@@ -119,5 +144,5 @@ class Patroni(Postgres):
         raise sql.Failed(OSError("no node says that it is the primary"), None)
 
 
-def _at(me: Place, port: str) -> dict[str, str]:
+def _at(me: NodeAddress, port: str) -> dict[str, str]:
     return {"listen": me.at(port), "connect_address": me.at(port)}

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from weaklink.harness.contracts.external_system import Place, Places
+from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external.clients.template import words_at, written
 
@@ -27,7 +27,7 @@ class Names:
         self.others: Words = {}  # of other services
         self._at: dict[str, NodeId] = {}  # nodes, by all addresses that programs know
 
-    def learn(self, me: Place, places: Places, folder: str) -> Words:
+    def learn(self, me: NodeAddress, places: NodeAddresses, folder: str) -> Words:
         """The words of a node that listens here and reaches all at these places."""
         known = places.get(me.name, me)
         members = {name: self._written(place) for name, place in places.items()}
@@ -53,7 +53,7 @@ class Names:
         name.
 
         >>> names = Names(["n1"], "{node}", ",")
-        >>> place = Place("n1", "127.0.0.1", {"client": 7000, "raft": 7001})
+        >>> place = NodeAddress("n1", "127.0.0.1", {"client": 7000, "raft": 7001})
         >>> _ = names.learn(place, {"n1": place}, "")
         >>> names.called("http://localhost:7001/join"), names.called("n1")
         ('n1', 'n1')
@@ -61,10 +61,10 @@ class Names:
         address = urlsplit(name if "//" in name else f"//{name}").netloc
         return self._at.get(address.replace("localhost", "127.0.0.1"), name)
 
-    def _written(self, place: Place) -> str:
+    def _written(self, place: NodeAddress) -> str:
         return written_in("member", self._member, self._own(place))
 
-    def _own(self, place: Place) -> Words:
+    def _own(self, place: NodeAddress) -> Words:
         return {"node": place.name, "number": self._nodes.index(place.name) + 1, **words_at(place)}
 
 

@@ -28,13 +28,20 @@ from msgspec import Meta, Struct
 from weaklink.harness.base.durations import SECOND, interval
 from weaklink.harness.base.errors import InfrastructureError, nearest
 from weaklink.harness.contracts.external_system import (
-    Client,
-    Database,
-    Launch,
-    Needed,
-    Place,
-    Places,
-    Seen,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
+    SimulationSupport,
+    SupportsBackup,
+    SupportsRoles,
+    SupportsStateDump,
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live.hosts.probe import modules
@@ -101,7 +108,7 @@ class Spec(Struct, frozen=True, forbid_unknown_fields=True):
     restart: Literal["always", "no"] | bool
 
 
-class Program(Database):
+class Program(ExternalSystem):
     """Nodes that `command` starts. Clients come to the one of the `ports` that is called `client`;
     `client` says what they ask. `timeout` is an operation's, `wait` how long the nodes may take
     until they are ready.
@@ -115,8 +122,6 @@ class Program(Database):
     which makes each node's {data} of it."""
 
     alone = True  # no other service stands beside it: then clients have to be able to ask it
-    relayed = True  # it learns of its peers from its command: so they can be reached by relays
-    at_localhost = may_be_python = has_terms = reads_anywhere = True
 
     def __init__(
         self,
@@ -148,7 +153,7 @@ class Program(Database):
         given = {key: value for key, value in locals().items() if key in Spec.__struct_fields__}
         given |= {"files": files or {}, "environment": environment or {}, "ready": ready or {}}
         super().__init__(nodes)
-        self.timeout, self.wait = interval(timeout), interval(wait) / SECOND
+        operation_timeout, startup_timeout_s = interval(timeout), interval(wait) / SECOND
         try:
             spec = msgspec.convert(given, Spec)
         except msgspec.ValidationError as error:
@@ -157,18 +162,13 @@ class Program(Database):
         asked_by = spec.client or Asking()
         self._ask = asking(asked_by, self._find) if spec.client or self.alone else None
         self._forming = Forming()
-        self.restarts = spec.restart in ("always", True)
-        self._places: dict[NodeId, Place] = {}  # where nodes listen
-        self._reach: Places = {}  # where clients reach them
+        self._places: dict[NodeId, NodeAddress] = {}  # where nodes listen
+        self._reach: NodeAddresses = {}  # where clients reach them
         self._members: set[NodeId] = set()
         self._sql = BySql(asked_by.sql) if asked_by.sql else None
-        self.library = self._sql.library if self._sql else None
-        # Databases that speak SQL do so, too.
-        self.refuses_root = refuses_root or self._sql is not None
         self.supports = self._ask.supports if self._ask else frozenset()
-        self.reads = self._ask.reads if self._ask else frozenset()
         asked = asked_by.http or asked_by.redis or asked_by.text or asked_by.sql or {}
-        self.keyless = frozenset(
+        keyless = frozenset(
             f
             for f in self.supports & asked.keys()
             if not re.search(rb"\{key\b", msgspec.json.encode(asked[f]))
@@ -176,44 +176,72 @@ class Program(Database):
         words = [str(word) for word in spec.command]
         texts = (*words, *spec.files.values(), *spec.environment.values())
         is_told = any(re.search(r"\{(client|members|each_member|n\d+)\}", text) for text in texts)
-        self.ports = dict(zip(spec.ports, count(7000), strict=False))
-        if len(self.ports) < len(spec.ports) or CLIENT not in self.ports:
+        port_numbers = dict(zip(spec.ports, count(7000), strict=False))
+        if len(port_numbers) < len(spec.ports) or CLIENT not in port_numbers:
             raise ValueError(f"ports: expected different names, {CLIENT!r} among them")
         if not is_told and not self.alone:
-            self.ports, member = {}, "{node}"  # a worker, to whom nobody connects
+            port_numbers, member = {}, "{node}"  # a worker, to whom nobody connects
         self._names = Names(self.nodes, member, separator)
         self.roles = frozenset(spec.role.names.values() if spec.role else ())
-        self.greeting = written_in("ready.log", spec.ready.log, {})
-        self.reach = spec.reach
+        ready_log_pattern = written_in("ready.log", spec.ready.log, {})
         # Nodes can only go by addresses if each is told the one that others know it by.
         told = re.search(rb"\{(public_\w+|members|each_member)\}", msgspec.json.encode(spec))
-        self.by_name = told is None or bool(re.search(r"\{(node|number)\}", spec.member))
-        self.dumps = spec.dump is not None
+        peer_aliases = told is None or bool(re.search(r"\{(node|number)\}", spec.member))
         if stop_signal not in signal.Signals.__members__:
             signals = {*signal.Signals.__members__}
             raise ValueError(f"stop_signal: {stop_signal!r}: {nearest(stop_signal, signals)}")
-        self.stop_signal = stop_signal
-        self.backs_up = bool(spec.backup and spec.restore)
-        self.slow_clients = asked_by.command is not None
         if not words:
             raise ValueError("command: expected a program and its arguments")
         self._command = _located(words, spec.files)
-        self.needs = (Needed(self._command[0], ""),)
         self.name = _name_of(words, self._command)
         script = next((word for word in words[1:] if not word.startswith("-")), "")
         is_here = script in spec.files or _is_file(script)
         self._missing = script if Path(script).suffix in SCRIPTS and not is_here else ""
         if first and first not in self.nodes:
             raise ValueError(f"first: there is no node {first!r}")
-        self.first = first or (self.nodes[0] if join else "")
+        self.capabilities = ExternalCapabilities(
+            reads_anywhere=True,
+            supports_relays=True,  # Nodes learn their peers' addresses from the command.
+            supports_peer_aliases=peer_aliases,
+            has_terms=True,
+            simulation=SimulationSupport.PYTHON,
+        )
+        self.node_settings = NodeSettings(
+            requirements=(HostRequirement(self._command[0]),),
+            ports=port_numbers,
+            bootstrap_node=first or (self.nodes[0] if join else ""),
+            ready_log_pattern=ready_log_pattern,
+            startup_timeout_s=startup_timeout_s,
+            stop_signal=stop_signal,
+            restart_on_exit=spec.restart in ("always", True),
+            run_as_non_root=refuses_root or self._sql is not None,  # SQL servers refuse root.
+            share_localhost=True,
+            host_services=tuple(spec.reach),
+        )
+        self.client_settings = ClientSettings(
+            library=self._sql.library if self._sql else None,
+            read_operations=self._ask.reads if self._ask else frozenset(),
+            keyless_operations=keyless,
+            timeout=operation_timeout,
+            slow_start=asked_by.command is not None,
+        )
         self._try_words()
         if not is_told and self.alone:
             raise ValueError(f"command: {PORT_UNTOLD}")
 
+    def implements(self, protocol: type) -> bool:
+        """Return whether a protocol is available; some need a section in the plan."""
+        configured: dict[type, object] = {
+            SupportsBackup: self._spec.backup and self._spec.restore,
+            SupportsRoles: self._spec.role,
+            SupportsStateDump: self._spec.dump,
+        }
+        return super().implements(protocol) and bool(configured.get(protocol, True))
+
     def _try_words(self) -> None:
         """Raises ValueError for a word that is not known, with its place."""
         spec, first = self._spec, self.nodes[0]
-        example = Place(first, "127.0.0.1", self.ports)
+        example = NodeAddress(first, "127.0.0.1", self.node_settings.ports)
         self.launch(example, dict.fromkeys(self.nodes, example), "")
         words = self._names.words[first]
         texts = {"ready.get": [spec.ready.get], "dump.get": [spec.dump.get if spec.dump else ""]}
@@ -243,7 +271,7 @@ class Program(Database):
         for make in (self.backup, self.restore):
             make(example, dict.fromkeys(self.nodes, example), "", "")
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
         """The command with this node's words; the same each time. Raises InfrastructureError where
         the script that it starts is not here."""
         if folder and self._missing:
@@ -262,29 +290,41 @@ class Program(Database):
         command = tuple(arguments("command", self._command, words))
         found = modules(command) if folder else {}  # a plan that is only read runs nothing
         environment = found | filled_in("environment", spec.environment)
-        return Launch(command, filled_in("files", spec.files), environment)
+        return LaunchSpec(command, filled_in("files", spec.files), environment)
 
-    def backup(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:
+    def backup(
+        self, me: NodeAddress, places: NodeAddresses, folder: str, file: str
+    ) -> Sequence[str]:
         """The plan's own command."""
         return self._about_backup("backup", self._spec.backup, me, places, folder, file)
 
-    def restore(self, me: Place, places: Places, folder: str, file: str) -> Sequence[str]:
+    def restore(
+        self, me: NodeAddress, places: NodeAddresses, folder: str, file: str
+    ) -> Sequence[str]:
         """The plan's own command."""
         return self._about_backup("restore", self._spec.restore, me, places, folder, file)
 
     def _about_backup(
-        self, name: str, command: Command, me: Place, places: Places, folder: str, file: str
+        self,
+        name: str,
+        command: Command,
+        me: NodeAddress,
+        places: NodeAddresses,
+        folder: str,
+        file: str,
     ) -> Sequence[str]:
         words = {**self._names.learn(me, places, folder), "backup": file}
         return arguments(name, _located(command), words)
 
-    async def ready(self, me: Place) -> bool:
+    async def ready(self, me: NodeAddress) -> bool:
         """Whether it answers as the plan says, and is a member of the cluster. The last one to be
         up has what all need made."""
         spec = self._spec
         if spec.ready.get:
             await self._get(me, spec.ready.get)
-        if me.name != self.first and not await self._has_done("join", spec.join, me):
+        if me.name != self.node_settings.bootstrap_node and not await self._has_done(
+            "join", spec.join, me
+        ):
             return False
         is_asked = self._sql and self._sql.node in ("", me.name)
         if self._sql and is_asked and not spec.after:  # which may be what makes its user
@@ -299,7 +339,7 @@ class Program(Database):
         )
         return not setup or await self._forming.done("client.sql.setup", setup)
 
-    async def _has_done(self, name: str, deed: Http | Command | None, me: Place) -> bool:
+    async def _has_done(self, name: str, deed: Http | Command | None, me: NodeAddress) -> bool:
         """Whether this has been done for a node, if there is anything to do."""
         if not deed:
             return True
@@ -308,7 +348,7 @@ class Program(Database):
         command = arguments(name, _located(deed), self._names.words[me.name])
         return await self._forming.done(f"{name} {me.name}", partial(run, command))
 
-    async def role(self, me: Place) -> Role | None:
+    async def role(self, me: NodeAddress) -> Role | None:
         """What the node says it is."""
         role = self._spec.role
         if role is None:
@@ -321,19 +361,25 @@ class Program(Database):
         other = name if names.keys() == role.names.keys() else "follower"
         return Role(names.get(name, other), int(epoch))
 
-    async def dump(self, me: Place) -> Any:
+    async def dump(self, me: NodeAddress) -> Any:
         """What the node says that it holds."""
         return await self._get(me, self._spec.dump.get) if self._spec.dump else None
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        me: str,
+        node: NodeId,
+        places: NodeAddresses,
+        seen: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client that asks as the plan says."""
         self._reach = places
         assert self._ask is not None
         return await self._ask.open(places[node])
 
-    def url(self, place: Place) -> str:
+    def url(self, place: NodeAddress) -> str:
         """What other services know a node by."""
         return written_in("url", self._spec.url, words_at(place))
 
@@ -341,15 +387,15 @@ class Program(Database):
     def _headers(self) -> Mapping[str, str]:
         return self._spec.client.headers if self._spec.client else {}
 
-    def _find(self, name: str) -> Place | None:
+    def _find(self, name: str) -> NodeAddress | None:
         """Where clients reach the node that a program calls so."""
         return self._reach.get(self._names.called(name))
 
-    async def _get(self, me: Place, path: str) -> Any:
+    async def _get(self, me: NodeAddress, path: str) -> Any:
         answer = await self._request(me, Http(get=path))
         return answer.json() if answer.content.strip()[:1] in (b"{", b"[") else answer.text
 
-    async def _request(self, me: Place, what: Http) -> httpx.Response:
+    async def _request(self, me: NodeAddress, what: Http) -> httpx.Response:
         """The answer to a request with a node's words; raises httpx.HTTPError for a refusal."""
         place = self._places.get(what.node, me)
         async with Connection(place, limit=1.0, headers=self._headers) as http:

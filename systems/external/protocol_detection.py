@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Place, value_of
+from weaklink.harness.contracts.external_system import NodeAddress, value_of
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.systems.external.client_config import Asking, asking
 from weaklink.systems.external.clients.http import Http
@@ -161,7 +161,7 @@ STARTING = 20  # times to ask a node that was started again, and may still read 
 LIMIT = 3.0  # seconds for a way that is no way of this program
 
 
-async def guess(place: Place) -> Found | None:
+async def guess(place: NodeAddress) -> Found | None:
     """How the program at this node is asked; None where no way works."""
     try:
         async with Connection(place, limit=1.0) as http:
@@ -183,7 +183,7 @@ async def guess(place: Place) -> Found | None:
     return None
 
 
-async def _first_that_works(known: str, place: Place) -> Found | None:
+async def _first_that_works(known: str, place: NodeAddress) -> Found | None:
     for number, given in enumerate(yaml.safe_load(known), start=1_000):
         speaks, workload = given.pop("speaks"), given.pop("workload", "register")
         found = Found(speaks, given, workload)
@@ -257,7 +257,7 @@ def _ways(said: Any, value: int, way: str = "") -> Iterator[str]:
         yield from _ways(part, value, f"{way}.{step}" if way else str(step))
 
 
-async def _works(found: Found, place: Place, written: Pairs) -> bool:
+async def _works(found: Found, place: NodeAddress, written: Pairs) -> bool:
     """Whether what is written at a node is read there again."""
     spec = msgspec.convert(found.options["client"], Asking)
     if spec.sql:
@@ -270,13 +270,13 @@ async def _works(found: Found, place: Place, written: Pairs) -> bool:
     return await put(found, place, written) and await holds(found, place, written) is True
 
 
-async def put(found: Found, place: Place, written: Pairs = LATER) -> bool:
+async def put(found: Found, place: NodeAddress, written: Pairs = LATER) -> bool:
     """Whether a node takes these values."""
     write = "enqueue" if found.workload == "queue" else "write"
     return all(op.type == OK for op in await _asked(found, place, write, written))
 
 
-async def holds(found: Found, place: Place, written: Pairs = LATER) -> bool | None:
+async def holds(found: Found, place: NodeAddress, written: Pairs = LATER) -> bool | None:
     """Whether a node gives back these values, which were put there or elsewhere; None where it does
     not answer, or refuses to."""
     read = "dequeue" if found.workload == "queue" else "read"
@@ -287,7 +287,7 @@ async def holds(found: Found, place: Place, written: Pairs = LATER) -> bool | No
 
 
 async def _asked(
-    found: Found, place: Place, f: str, asked: Sequence[tuple[int, Any]]
+    found: Found, place: NodeAddress, f: str, asked: Sequence[tuple[int, Any]]
 ) -> Sequence[Op]:
     """What comes of this operation at a node, for these keys and values."""
     client = await asking(msgspec.convert(found.options["client"], Asking)).open(place)
@@ -297,7 +297,7 @@ async def _asked(
         await client.close()
 
 
-async def keeps(found: Found, place: Place) -> bool:
+async def keeps(found: Found, place: NodeAddress) -> bool:
     """Whether a node that was told something and then killed still has it, once it answers."""
     for _ in range(STARTING):
         has_it = await holds(found, place)
@@ -308,7 +308,7 @@ async def keeps(found: Found, place: Place) -> bool:
 
 
 async def elsewhere(
-    found: Found, place: Place, others: Mapping[str, Place]
+    found: Found, place: NodeAddress, others: Mapping[str, NodeAddress]
 ) -> tuple[Found, Sequence[str], bool]:
     """Which other nodes answer, and do not have what this one was told: they know nothing of it;
     and whether some leave answers to this one. Where they send clients there, clients are to
@@ -329,7 +329,7 @@ async def elsewhere(
     return found, list(apart), is_led
 
 
-async def greeting(place: Place) -> str:
+async def greeting(place: NodeAddress) -> str:
     """In a sentence, what a program says to whoever comes; "" where it says nothing."""
     with suppress(OSError, TimeoutError):
         async with asyncio.timeout(PAUSE):

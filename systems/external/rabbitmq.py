@@ -21,7 +21,6 @@ import contextlib
 import logging
 import struct
 import warnings
-from collections.abc import Mapping
 from typing import Any
 
 from msgspec import UNSET, json
@@ -29,14 +28,17 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, interval
 from weaklink.harness.contracts.external_system import (
-    Client,
-    Database,
-    Launch,
-    Library,
-    Needed,
-    Place,
-    Places,
-    Seen,
+    ClientLibrary,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
     error_text,
     secret,
 )
@@ -62,21 +64,23 @@ exec "$0"
 """
 
 
-class RabbitMQ(Database):
+class RabbitMQ(ExternalSystem):
     """Brokers with queues of one kind. `partitions`: what they do when they cannot reach one
     another (cluster_partition_handling); `tick`: seconds until a silent one counts as down."""
 
     name = "rabbitmq"
-    reads_anywhere = True
-    # Not Erlang's crash reports: a partition is enough to cause them.
-    never_logs = (r"leader_saw_\w+_in_same_term", "Segmentation fault")
     supports = frozenset({"enqueue", "dequeue", "drain"})
-    needs = (Needed(SERVER, "rabbitmq-server"), Needed("bash", "bash"))
-    library = Library("aio_pika", "aio-pika")
-    ports: Mapping[str, int] = {"client": 5672, "peer": 25672, "epmd": 4369}
-    limits: Mapping[str, int] = {"drain": 60 * SECOND}
-    wait = 180.0  # its nodes load for long where processors are busy
-    relayed = True
+    capabilities = ExternalCapabilities(reads_anywhere=True, supports_relays=True)
+    node_settings = NodeSettings(
+        requirements=(HostRequirement(SERVER, "rabbitmq-server"), HostRequirement("bash", "bash")),
+        ports={"client": 5672, "peer": 25672, "epmd": 4369},
+        startup_timeout_s=180.0,  # Brokers start slowly on a busy machine.
+        # Not Erlang's crash reports: a partition is enough to cause them.
+        fatal_log_patterns=(r"leader_saw_\w+_in_same_term", "Segmentation fault"),
+    )
+    client_settings = ClientSettings(
+        library=ClientLibrary("aio_pika", "aio-pika"), operation_timeouts={"drain": 60 * SECOND}
+    )
 
     def __init__(
         self,
@@ -93,7 +97,7 @@ class RabbitMQ(Database):
             known = ", ".join(PARTITIONS)
             raise ValueError(f"partitions: expected one of {known}, got {partitions!r}")
         super().__init__(nodes)
-        self.timeout = interval(timeout)
+        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
         self._queue, self._partitions, self._tick = queue, partitions, tick
         self._password = self._cookie = secret()
         self._up: set[NodeId] = set()  # who has answered, in a cluster that begins
@@ -102,42 +106,46 @@ class RabbitMQ(Database):
         # What the library wants to close when the run is over has been closed by then.
         warnings.filterwarnings("ignore", "coroutine 'Connection.close' was never awaited")
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start a broker with its epmd."""
-        are_apart = len({place.address for place in places.values()}) > 1
-        epmd = (places[self.nodes[0]] if are_apart else me).ports["epmd"]  # the same on all hosts
-        others = [] if are_apart else [place for place in places.values() if place.name != me.name]
-        interface = me.address.replace(".", ",")
+        are_apart = len({place.address for place in addresses.values()}) > 1
+        epmd = (addresses[self.nodes[0]] if are_apart else node).ports[
+            "epmd"
+        ]  # the same on all hosts
+        others = (
+            [] if are_apart else [place for place in addresses.values() if place.name != node.name]
+        )
+        interface = node.address.replace(".", ",")
         erlang = (
             "-start_epmd false "  # a second one would share the port of the first
             f"-kernel inet_dist_use_interface {{{interface}}} -kernel net_ticktime {self._tick} "
             "+S 2:2 +sbwt none"  # schedulers that do not spin while they wait
         )
-        return Launch(
+        return LaunchSpec(
             ("bash", "-c", START, SERVER, *map(_registration, others)),
             {
-                "rabbitmq.conf": self._configuration(me, places, folder),
+                "rabbitmq.conf": self._configuration(node, addresses, directory),
                 "definitions.json": self._definitions(),
                 "plugins": "[].",
                 "cookie": self._cookie,
             },
             {
-                "HOME": f"{folder}/data",
+                "HOME": f"{directory}/data",
                 "ERL_EPMD_PORT": str(epmd),
-                "ERL_EPMD_ADDRESS": me.address,
-                "RABBITMQ_NODENAME": f"{me.name}@{me.address}",
+                "ERL_EPMD_ADDRESS": node.address,
+                "RABBITMQ_NODENAME": f"{node.name}@{node.address}",
                 "RABBITMQ_USE_LONGNAME": "true",
-                "RABBITMQ_DIST_PORT": str(me.ports["peer"]),
-                "RABBITMQ_MNESIA_BASE": f"{folder}/data",
-                "RABBITMQ_LOG_BASE": f"{folder}/data",
-                "RABBITMQ_CONFIG_FILE": f"{folder}/rabbitmq.conf",
-                "RABBITMQ_ENABLED_PLUGINS_FILE": f"{folder}/plugins",
+                "RABBITMQ_DIST_PORT": str(node.ports["peer"]),
+                "RABBITMQ_MNESIA_BASE": f"{directory}/data",
+                "RABBITMQ_LOG_BASE": f"{directory}/data",
+                "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
+                "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/plugins",
                 "RABBITMQ_CONF_ENV_FILE": "/dev/null",
                 "ERL_FLAGS": erlang,
             },
         )
 
-    def _configuration(self, me: Place, places: Places, folder: str) -> str:
+    def _configuration(self, me: NodeAddress, places: NodeAddresses, folder: str) -> str:
         lines = [
             f"listeners.tcp.1 = {me.at('client')}",
             "heartbeat = 5",  # who is gone soon gives back what it had taken
@@ -156,9 +164,9 @@ class RabbitMQ(Database):
         ]
         return "\n".join([*lines, ""])
 
-    def url(self, place: Place) -> str:
+    def url(self, node: NodeAddress) -> str:
         """That of a broker, with its user."""
-        return f"amqp://{USER}:{self._password}@{place.at('client')}/"
+        return f"amqp://{USER}:{self._password}@{node.at('client')}/"
 
     def _definitions(self) -> str:
         """What a new cluster has: the user, and how queues are mirrored."""
@@ -178,15 +186,15 @@ class RabbitMQ(Database):
         }
         return json.encode(definitions).decode()
 
-    async def ready(self, me: Place) -> bool:
+    async def ready(self, node: NodeAddress) -> bool:
         """Whether this broker is in one cluster with all others: it knows a queue of each."""
-        if me.name in self._up and len(self._up) < len(self.nodes):
+        if node.name in self._up and len(self._up) < len(self.nodes):
             return False
-        connection = await self.connected(me)
+        connection = await self.connected(node)
         try:
             channel = await connection.channel()
-            await channel.declare_queue(f"at-{me.name}", durable=True)
-            self._up.add(me.name)
+            await channel.declare_queue(f"at-{node.name}", durable=True)
+            self._up.add(node.name)
             for name in self._up:
                 await channel.declare_queue(f"at-{name}", passive=True)
         finally:
@@ -194,12 +202,18 @@ class RabbitMQ(Database):
         return len(self._up) == len(self.nodes)
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client of this broker."""
-        return RabbitClient(self, places[node])
+        return RabbitClient(self, addresses[node])
 
-    async def connected(self, place: Place) -> Any:
+    async def connected(self, place: NodeAddress) -> Any:
         """A connection that is not made again when it is lost."""
         from aio_pika import connect
 
@@ -217,7 +231,7 @@ class RabbitMQ(Database):
 class RabbitClient:
     """One client with one connection."""
 
-    def __init__(self, database: RabbitMQ, place: Place) -> None:
+    def __init__(self, database: RabbitMQ, place: NodeAddress) -> None:
         self._database, self._place = database, place
         self._connection: Any = None
         self._channel: Any = None
@@ -301,11 +315,11 @@ def outcome(op: Op, error: BaseException) -> Op:
     return info(op, [code, error_text(error)])
 
 
-def _registration(place: Place) -> str:
+def _registration(place: NodeAddress) -> str:
     """What tells epmd the port of a peer (ALIVE2_REQ of Erlang's distribution protocol), as printf
     writes it.
 
-    >>> _registration(Place("n2", "127.0.0.1", {"peer": 25672}))
+    >>> _registration(NodeAddress("n2", "127.0.0.1", {"peer": 25672}))
     '\\\\000\\\\017\\\\170\\\\144\\\\110\\\\115\\\\000\\\\000\\\\006\\\\000\\\\005\\\\000\\\\002\\\\156\\\\062\\\\000\\\\000'
     """
     name = place.name.encode()

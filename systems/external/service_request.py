@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct, field
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Client, Place, value_of
+from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, value_of
 from weaklink.harness.contracts.properties import EXIT
 from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.systems.external.bootstrap import run
@@ -31,7 +31,7 @@ class Target(Struct, frozen=True):
     """Where a call goes: the node's place, and its URL, which may have a password. A command is run
     in the node's folder, with its environment."""
 
-    place: Place
+    place: NodeAddress
     url: str = ""
     folder: str = ""
     environment: Mapping[str, str] = {}
@@ -82,7 +82,7 @@ class Call(Http, frozen=True, forbid_unknown_fields=True):
     def _http(self) -> Http:
         return Http(**{name: getattr(self, name) for name in Http.__struct_fields__})
 
-    async def open(self, f: str, target: Target, known: Mapping[str, Any]) -> Client:
+    async def open(self, f: str, target: Target, known: Mapping[str, Any]) -> ExternalClient:
         """A client who makes this call."""
         return await self._way(f, target.url, known).open(target.place)
 
@@ -124,7 +124,7 @@ class CallClient:
         self, calls: Mapping[str, Call], targets: Mapping[str, Target], words: Mapping[str, Any]
     ) -> None:
         self._calls, self._targets, self._words = calls, targets, words
-        self._clients: dict[str, Client] = {}
+        self._clients: dict[str, ExternalClient] = {}
 
     async def invoke(self, op: Op) -> Op:
         """Ask once."""

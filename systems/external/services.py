@@ -24,7 +24,22 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import interval
 from weaklink.harness.base.errors import InfrastructureError, nearest
 from weaklink.harness.base.plugins import own
-from weaklink.harness.contracts.external_system import Client, Database, Launch, Place, Places, Seen
+from weaklink.harness.contracts.external_system import (
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
+    SupportsStateDump,
+    check_ready,
+    fetch_role,
+    fetch_state,
+    node_url,
+)
 from weaklink.harness.contracts.nemesis import COUNTS, ROLES, Role
 from weaklink.harness.contracts.op_templates import operations
 from weaklink.harness.contracts.properties import Promise
@@ -72,13 +87,10 @@ class Part(Program):
         super()._try_words()
 
 
-class Services(Database):
+class Services(ExternalSystem):
     """`services` by their names. `workload` are the options of the plan's workload: with them comes
     which service clients turn to, and what they ask in the plan's own words. `timeout` is an
     operation's."""
-
-    relayed = by_name = True
-    at_localhost = True
 
     def __init__(
         self,
@@ -90,7 +102,7 @@ class Services(Database):
     ) -> None:
         if not isinstance(services, Mapping) or not services:
             raise ValueError(f"services: expected programs and databases by name, got {services!r}")
-        self.timeout = interval(timeout)
+        operation_timeout = interval(timeout)
         given = {name: _described(name, spec) for name, spec in services.items()}
         self._after = {
             name: _names(name, spec.pop("depends_on", ())) for name, spec in given.items()
@@ -104,7 +116,7 @@ class Services(Database):
         calls = {
             name: given.pop(name) for name in [*given] if name in self._jobs and _asks(given[name])
         }
-        self._parts: dict[str, Database] = {}
+        self._parts: dict[str, ExternalSystem] = {}
         names = {name: _nodes_of(name, spec, name in self._jobs) for name, spec in given.items()}
         stay = {name: nodes for name, nodes in names.items() if name not in self._jobs}
         words = {word: "" for name, nodes in stay.items() for word in _words(name, nodes)}
@@ -120,7 +132,7 @@ class Services(Database):
         self._deeds = {
             name: self.call(f"services.{name}", call, words) for name, call in calls.items()
         }
-        self.deeds = self._deeds.keys()
+        self.setup_tasks: Collection[str] = self._deeds.keys()
         asks = workload or {}
         self._drawn = operations(asks["operations"]) if "operations" in asks else {}
         self._calls = {
@@ -138,17 +150,26 @@ class Services(Database):
         self.managers = tuple(node for node in self._of if node not in self.nodes)
         asked = self._parts[front]
         self.supports = frozenset(self._calls) or asked.supports
-        self.reads = self.supports & READS if self._calls else asked.reads
-        self.reads_anywhere = asked.reads_anywhere
-        self.keyless = frozenset() if self._calls else asked.keyless
-        self.slow_clients = not self._calls and asked.slow_clients
-        self.limits = {} if self._calls else asked.limits
+        clients = asked.client_settings
+        if self._calls:
+            clients = ClientSettings(read_operations=self.supports & READS)
+        self.client_settings = replace(clients, library=None, timeout=operation_timeout)
+        self.capabilities = ExternalCapabilities(
+            reads_anywhere=asked.capabilities.reads_anywhere,
+            supports_relays=True,
+            supports_peer_aliases=True,
+        )
         parts = self._parts.values()
         self.roles = frozenset().union(*(part.roles for part in parts))
-        self.reach = [service for part in parts for service in part.reach]
-        self.dumps = asked.dumps and (isinstance(asked, Program) or not self._drawn)
+        host_services = tuple(s for part in parts for s in part.node_settings.host_services)
+        self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
+        self._has_dumps = asked.reports_state and (isinstance(asked, Program) or not self._drawn)
         self._texts = Texts()
         self._folders: dict[NodeId, tuple[str, Mapping[str, str]]] = {}  # with their environments
+
+    def implements(self, protocol: type) -> bool:
+        """Return whether a protocol is available; state dumps depend on the clients' service."""
+        return self._has_dumps if protocol is SupportsStateDump else super().implements(protocol)
 
     def call(self, where: str, given: Any, known: Mapping[str, Any]) -> Call:
         """A call of a plan, as one of a service that is there. Raises ValueError."""
@@ -185,9 +206,11 @@ class Services(Database):
         part = self._parts[name]
         if not isinstance(part, Program):
             return SPEAKS.get(part.name)
-        if not part.ports:
+        if not part.node_settings.ports:
             return None
-        scheme = part.url(Place(part.nodes[0], "127.0.0.1", part.ports)).partition("://")[0]
+        scheme = part.url(
+            NodeAddress(part.nodes[0], "127.0.0.1", part.node_settings.ports)
+        ).partition("://")[0]
         kinds = {"http": HTTP, "postgresql": SQL, "postgres": SQL, "mysql": SQL, "redis": REDIS}
         return kinds.get(scheme, "")
 
@@ -204,15 +227,15 @@ class Services(Database):
         able = [name for name in programs if self._parts[name].supports]
         return [*able, *programs, *self.services][0]
 
-    def part(self, node: NodeId) -> Database:
+    def service_of(self, node: NodeId) -> ExternalSystem:
         """The service that a node is of, or that is to run to its end."""
         return self._parts.get(self._of.get(node, node), self)
 
-    def stages(self) -> Sequence[Collection[NodeId]]:
+    def startup_stages(self) -> Sequence[Collection[NodeId]]:
         """The services in the order in which they depend on one another."""
         stages: list[list[NodeId]] = []
         for names in self._order:
-            own = [self._parts[name].stages() for name in names if name not in self._jobs]
+            own = [self._parts[name].startup_stages() for name in names if name not in self._jobs]
             for place in range(max(map(len, own), default=1)):
                 together = [
                     node for some in own for node in some[place : place + 1] for node in node
@@ -222,18 +245,18 @@ class Services(Database):
                 )
         return stages
 
-    def urls(self, places: Places) -> dict[str, str]:
+    def urls(self, places: NodeAddresses) -> dict[str, str]:
         """The words of all services, whose nodes are at these places."""
         words: dict[str, str] = {}
         for name, nodes in self.services.items():
             part = self._parts[name]
-            there = {node: part.url(places[node]) for node in nodes if places[node].ports}
+            there = {node: node_url(part, places[node]) for node in nodes if places[node].ports}
             words |= _words(name, nodes, there)
         return words
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
         """How its service starts it, in which a program is told where the others are."""
-        part = self.part(me.name)
+        part = self.service_of(me.name)
         own = {node: places[node] for node in everyone(part) if node in places}
         if isinstance(part, Part):
             part.know(self.urls(places))
@@ -241,7 +264,7 @@ class Services(Database):
         self._folders[me.name] = folder, launch.environment
         return launch
 
-    async def do(self, deed: str, places: Places) -> None:
+    async def run_setup_task(self, deed: str, places: NodeAddresses) -> None:
         """Make the request that a plan wants made once. Raises InfrastructureError where it is
         refused."""
         call = self._deeds[deed]
@@ -254,36 +277,42 @@ class Services(Database):
         if done.type != OK:
             raise InfrastructureError(str(done.error))
 
-    async def ready(self, me: Place) -> bool:
+    async def ready(self, me: NodeAddress) -> bool:
         """Whether its service says so."""
-        return await self.part(me.name).ready(me)
+        return await check_ready(self.service_of(me.name), me)
 
-    async def role(self, me: Place) -> Role | None:
+    async def role(self, me: NodeAddress) -> Role | None:
         """What its service says that it is. Each service that has roles is a group of its own,
         since it has its own leader."""
-        role = await self.part(me.name).role(me)
+        role = await fetch_role(self.service_of(me.name), me)
         groups = [name for name in self.services if self._parts[name].roles]
         name = self._of[me.name]
         return role and replace(role, group=groups.index(name) if name in groups else len(groups))
 
-    async def dump(self, me: Place) -> Any:
+    async def dump(self, me: NodeAddress) -> Any:
         """What it holds, of the service that clients turn to."""
-        return await self.part(me.name).dump(me) if me.name in self.nodes else None
+        return await fetch_state(self.service_of(me.name), me) if me.name in self.nodes else None
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        me: str,
+        node: NodeId,
+        places: NodeAddresses,
+        seen: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client of the service that clients turn to; one that makes calls in the plan's own
         words asks the same node of each service."""
         if not self._calls:
-            own = {name: places[name] for name in everyone(self.part(node))}
-            return await self.part(node).open_client(me, node, own, seen, pinned=pinned)
+            own = {name: places[name] for name in everyone(self.service_of(node))}
+            return await self.service_of(node).open_client(me, node, own, seen, pinned=pinned)
         place = self.nodes.index(node)
         targets = {f: self.target(call, places, place) for f, call in self._calls.items()}
         client = CallClient(self._calls, targets, self.urls(places))
-        return HeardClient(client, self.reads, self._texts)
+        return HeardClient(client, self.client_settings.read_operations, self._texts)
 
-    def unable(self, promise: Promise) -> Iterable[str]:
+    def validate_query(self, promise: Promise) -> Iterable[str]:
         """Why this promise's question could not be asked, if so."""
         names = self._drawn[promise.each].fields if promise.each else ()
         words = {word: "" for name, nodes in self.services.items() for word in _words(name, nodes)}
@@ -292,15 +321,15 @@ class Services(Database):
         except ValueError as error:
             yield str(error).removeprefix(": ")
 
-    async def ask(
-        self, question: Mapping[str, Any], places: Places, words: Mapping[str, Any]
+    async def run_query(
+        self, question: Mapping[str, Any], places: NodeAddresses, words: Mapping[str, Any]
     ) -> Any:
         """The answer of the service that a question is for."""
         known = {**self.urls(places), **words}
         call = self.call("question", question, known)
         return await call.answer(self.target(call, places), known)
 
-    def target(self, call: Call, places: Places, place: int = 0) -> Target:
+    def target(self, call: Call, places: NodeAddresses, place: int = 0) -> Target:
         """Where a call goes: to the first node of a database, which may be written to, and of
         others to the node at this place in the list."""
         if not call.at:
@@ -309,7 +338,7 @@ class Services(Database):
         nodes = part.nodes if isinstance(part, Program) else part.nodes[:1]
         at = places[nodes[place % len(nodes)]]
         folder, environment = self._folders.get(at.name, ("", {}))
-        return Target(at, part.url(at) if at.ports else "", folder, environment)
+        return Target(at, node_url(part, at) if at.ports else "", folder, environment)
 
 
 def _described(name: Any, given: Any) -> dict[str, Any]:
@@ -391,7 +420,9 @@ def _nodes_of(name: str, spec: dict[str, Any], is_job: bool) -> tuple[NodeId, ..
     return (name,) if is_job else node_names(count, name)
 
 
-def _made(nodes: Sequence[NodeId], words: Mapping[str, Any], spec: dict[str, Any]) -> Database:
+def _made(
+    nodes: Sequence[NodeId], words: Mapping[str, Any], spec: dict[str, Any]
+) -> ExternalSystem:
     """A service. Raises ValueError that begins with the option."""
     kind = spec.pop("database", "")
     make: Any = own(DATABASES[kind]) if kind else Program
@@ -400,7 +431,7 @@ def _made(nodes: Sequence[NodeId], words: Mapping[str, Any], spec: dict[str, Any
         if option not in taken:
             known = {*taken, "nodes", "depends_on", "once"}
             raise ValueError(f"{option}: unknown key: {nearest(str(option), known)}")
-    built: Database = make(nodes=nodes, **spec) if kind else Part(nodes, words, **spec)
+    built: ExternalSystem = make(nodes=nodes, **spec) if kind else Part(nodes, words, **spec)
     return built
 
 

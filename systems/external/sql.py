@@ -24,7 +24,13 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import interval
-from weaklink.harness.contracts.external_system import Database, Place, error_text, in_order, secret
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    NodeAddress,
+    error_text,
+    in_order,
+    secret,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 
@@ -119,7 +125,7 @@ class Session(Protocol):
         ...
 
 
-class SqlDatabase(Database):
+class SqlDatabase(ExternalSystem):
     """A database that speaks SQL. `isolation` is that of every transaction, one of its `levels`;
     `settings` are any of its own; `setup` are statements that run once, before anybody else comes.
     Its users' password is new for each run. `words` make the `tables` of our own operations, which
@@ -128,8 +134,6 @@ class SqlDatabase(Database):
     supports = frozenset({"read", "write", "cas", "add", "elements", "txn"})
     levels: tuple[str, ...]
     words: Words
-    dumps = True
-    refuses_root = True
 
     def __init__(
         self,
@@ -144,7 +148,7 @@ class SqlDatabase(Database):
             levels = ", ".join(self.levels)
             raise ValueError(f"isolation: expected one of {levels}, got {isolation!r}")
         super().__init__(nodes)
-        self.timeout = interval(timeout)
+        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
         self._isolation, self._settings = isolation, written(settings or {})
         self._password = secret()
         self.tables = self.words.tables()
@@ -164,12 +168,12 @@ class SqlDatabase(Database):
         return True
 
     @abstractmethod
-    async def connect(self, place: Place) -> Session:
+    async def connect(self, place: NodeAddress) -> Session:
         """A connection to this node. Raises Failed."""
 
-    async def dump(self, me: Place) -> Any:
+    async def dump(self, node: NodeAddress) -> Any:
         """The contents of this node."""
-        with closing(await self.connect(me)) as session:
+        with closing(await self.connect(node)) as session:
             values: dict[str, Any] = {
                 f"k{key}": text for key, text in await session.run("select k, v from kv")
             }

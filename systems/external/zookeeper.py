@@ -25,14 +25,17 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, interval
 from weaklink.harness.contracts.external_system import (
-    Client,
-    Database,
-    Launch,
-    Library,
-    Needed,
-    Place,
-    Places,
-    Seen,
+    ClientLibrary,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
     value_of,
 )
 from weaklink.harness.contracts.nemesis import Role
@@ -62,28 +65,36 @@ JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 Running = Generator[Any, Any, Op]
 
 
-class ZooKeeper(Database):
+class ZooKeeper(ExternalSystem):
     """An ensemble. `read_mode` of registers: plain (or local), or sync. `session_timeout` must be
     2 to 20 times the server's `tick`, or the server makes it so. `snapshot_every` is its
     snapCount."""
 
     name = "zookeeper-server"
     supports = READS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
-    reads = READS
     roles = frozenset({"leader", "follower"})
-    needs = (
-        Needed("java", "default-jre-headless"),
-        Needed(JARS[0], "zookeeper"),
-        Needed(JARS[1], "libslf4j-java"),
+    capabilities = ExternalCapabilities(
+        reads_anywhere=True,
+        has_terms=True,
+        excluded_faults={
+            "pause": "a leader that stood still answers syncs from an old state (ZOOKEEPER-1675)"
+        },
     )
-    library = Library("kazoo", "kazoo")
-    ports: Mapping[str, int] = {"client": 2181, "peer": 2888, "election": 3888}
-    wait = 60.0
-    dumps = has_terms = reads_anywhere = True
-    never_logs = ("First digest mismatch", "Digests are not matching", "but next pending txn")
-    unpromised: Mapping[str, str] = {
-        "pause": "a leader that stood still answers syncs from an old state (ZOOKEEPER-1675)"
-    }
+    node_settings = NodeSettings(
+        requirements=(
+            HostRequirement("java", "default-jre-headless"),
+            HostRequirement(JARS[0], "zookeeper"),
+            HostRequirement(JARS[1], "libslf4j-java"),
+        ),
+        ports={"client": 2181, "peer": 2888, "election": 3888},
+        startup_timeout_s=60.0,
+        fatal_log_patterns=(
+            "First digest mismatch",
+            "Digests are not matching",
+            "but next pending txn",
+        ),
+    )
+    client_settings = ClientSettings(library=ClientLibrary("kazoo", "kazoo"), read_operations=READS)
 
     def __init__(
         self,
@@ -103,70 +114,79 @@ class ZooKeeper(Database):
         super().__init__(nodes)
         self._snapshot_every = snapshot_every
         self.syncs = read_mode == "sync"
-        self.timeout, self.session = interval(timeout), interval(session_timeout)
+        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
+        self.session = interval(session_timeout)
         self._tick = interval(tick)
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start a server, with its configuration and the number by which the others know
         it."""
         lines = [
             f"tickTime={self._tick // 1_000_000}",
             f"snapCount={self._snapshot_every}",
-            *("initLimit=10", "syncLimit=4", f"dataDir={folder}/data"),
+            *("initLimit=10", "syncLimit=4", f"dataDir={directory}/data"),
             *("admin.enableServer=false", "4lw.commands.whitelist=*", "maxClientCnxns=0"),
-            *(f"clientPort={me.ports['client']}", f"clientPortAddress={me.address}"),
+            *(f"clientPort={node.ports['client']}", f"clientPortAddress={node.address}"),
             *(
                 f"server.{_number(p.name)}={p.at('peer')}:{p.ports['election']}"
-                for p in places.values()
+                for p in addresses.values()
             ),
         ]
-        return Launch(
+        return LaunchSpec(
             (
                 *("java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
                 *("-Dorg.slf4j.simpleLogger.logFile=System.out", "-cp", ":".join(JARS)),
                 "org.apache.zookeeper.server.quorum.QuorumPeerMain",
-                f"{folder}/zoo.cfg",
+                f"{directory}/zoo.cfg",
             ),
-            {"zoo.cfg": "\n".join([*lines, ""]), "data/myid": f"{_number(me.name)}\n"},
+            {"zoo.cfg": "\n".join([*lines, ""]), "data/myid": f"{_number(node.name)}\n"},
         )
 
-    async def ready(self, me: Place) -> bool:
+    async def ready(self, node: NodeAddress) -> bool:
         """Whether the server leads or follows."""
-        return await self.role(me) is not None
+        return await self.role(node) is not None
 
-    async def role(self, me: Place) -> Role | None:
+    async def role(self, node: NodeAddress) -> Role | None:
         """The role by the server's answer to `srvr`; the epoch is that of its last zxid."""
         fields = dict(
             part
-            for line in (await _four_letters(me, "srvr")).splitlines()
+            for line in (await _four_letters(node, "srvr")).splitlines()
             if len(part := line.split(": ", 1)) == 2
         )
         mode = fields.get("Mode", "")
         return Role(mode, int(fields["Zxid"], 16) >> 32) if mode in self.roles else None
 
-    async def dump(self, me: Place) -> Any:
+    async def dump(self, node: NodeAddress) -> Any:
         """The whole tree at this server, after a sync, without its ephemeral znodes' owners."""
-        places = {me.name: me}
-        client = await self.open_client("dump", me.name, places, lambda op: None, pinned=True)
+        places = {node.name: node}
+        client = await self.open_client("dump", node.name, places, lambda op: None, pinned=True)
         try:
             return await _tree(client)
         finally:
             await client.close()
 
     async def open_client(
-        self, me: str, node: NodeId, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
         """A client; its session is opened meanwhile."""
-        at = list(places).index(node)
-        order = [node] if pinned else [*list(places)[at:], *list(places)[:at]]
-        hosts = {places[name].at("client"): name for name in order}
-        return ZooKeeperClient(hosts, self, seen)
+        at = list(addresses).index(node)
+        order = [node] if pinned else [*list(addresses)[at:], *list(addresses)[:at]]
+        hosts = {addresses[name].at("client"): name for name in order}
+        return ZooKeeperClient(hosts, self, on_observation)
 
 
 class ZooKeeperClient:
     """One client: a session, and another one after a close."""
 
-    def __init__(self, hosts: Mapping[str, NodeId], database: ZooKeeper, seen: Seen) -> None:
+    def __init__(
+        self, hosts: Mapping[str, NodeId], database: ZooKeeper, seen: ObservationCallback
+    ) -> None:
         self._hosts, self._database, self._seen = hosts, database, seen
         self._session = self._open()
         self._seq = 0
@@ -180,7 +200,7 @@ class ZooKeeperClient:
         """One operation; its outcome by the table of docs/reference/databases.md."""
         session = self._session
         if not session.is_connected:
-            limit = self._database.timeout / SECOND * 0.9
+            limit = self._database.client_settings.timeout / SECOND * 0.9
             try:
                 async with asyncio.timeout(limit):
                     await session.connected()
@@ -393,7 +413,7 @@ def _with_position(op: Op, reply: Reply | None, seq: int) -> Op:
     return replace(op, node=reply.node, session=reply.session, seq=seq, position=position)
 
 
-async def _tree(client: Client) -> dict[str, Any]:
+async def _tree(client: ExternalClient) -> dict[str, Any]:
     """The data and version of every path."""
     await client.invoke(invoke("sync", "/"))
     znodes: dict[str, Any] = {}
@@ -410,7 +430,7 @@ async def _tree(client: Client) -> dict[str, Any]:
     return znodes
 
 
-async def _four_letters(me: Place, word: str) -> str:
+async def _four_letters(me: NodeAddress, word: str) -> str:
     """Send a four-letter word to a server; returns the answer."""
     reader, writer = await asyncio.open_connection(me.address, me.ports["client"])
     try:

@@ -18,9 +18,9 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos, duration
 from weaklink.harness.base.errors import nearest
 from weaklink.harness.client.coroutine import Ask, Running, Script
-from weaklink.harness.contracts.state_machine import ClientCore, Core
-from weaklink.harness.contracts.stdio_node import Body, Envelope, Service
-from weaklink.harness.contracts.system import System, node_names
+from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.contracts.stdio_node import Body, Service, StdioSystem
+from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.maelstrom.services import services
@@ -31,13 +31,12 @@ DISTRIBUTIONS = ("constant", "uniform", "exponential")
 SLOW = 10  # latencies that a client waits at least
 
 
-class Maelstrom(System):
+class Maelstrom(StdioSystem):
     """`bin` is the program of a node, `args` what it is called with. Messages between nodes take
     `latency`: always, or on average where `latency_dist` is uniform or exponential. Clients wait
     `timeout` for an answer, or ten latencies. `topology` says who are neighbours in broadcast."""
 
     supports = frozenset({"rpc"})
-    message: Any = Envelope
 
     def __init__(
         self,
@@ -84,10 +83,6 @@ class Maelstrom(System):
     def new_services(self, rng: Random) -> Mapping[NodeId, Service]:
         """Maelstrom's four."""
         return services(rng)
-
-    def node(self, me: NodeId, rng: Random) -> Core:
-        """Not used: nodes are programs."""
-        raise AssertionError("a node of Maelstrom is a program, not a core")
 
     def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
         """A client that asks its home, or the node that an operation names."""

@@ -14,7 +14,7 @@ the client.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from heapq import heappop, heappush
 from random import Random
 from typing import Any, Generic, TypeVar
@@ -33,7 +33,13 @@ from weaklink.harness.contracts.state_machine import (
     Message,
     SetTimer,
 )
-from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
+from weaklink.harness.contracts.system import (
+    Carries,
+    Invariants,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.raft.invariant import ReplicaInvariants
@@ -95,7 +101,7 @@ class Answer(Struct, Generic[R], frozen=True, tag=True, array_like=True, gc=Fals
     result: R | None
 
 
-class RaftStore(System):
+class RaftStore(StateMachineSystem):
     """The system. `election_timeout` (to twice that, at random) and `heartbeat` are the Raft's;
     `timeout` is the time a client gives an operation. After `snapshot_every` entries a snapshot
     takes the place of the log (0: never); with `keep_log` a node's dump has those entries still.
@@ -105,11 +111,12 @@ class RaftStore(System):
 
     name = "raft"
     roles = frozenset({"leader", "follower"})
-    states = frozenset({"snapshot"})
     supports = frozenset({"read", "write", "cas", "append", "increment", "txn"}) | ADMINISTRATION
     message = wire_types(Command) | Write[Command] | Read[Get] | Answer[Value]
     record = record_types(Command)
-    carries: Mapping[type, Carries] = {Write: Carries.of("command", Command)}
+    capabilities = SystemCapabilities(
+        states=frozenset({"snapshot"}), carried_operations={Write: Carries.of("command", Command)}
+    )
 
     def __init__(
         self,

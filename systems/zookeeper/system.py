@@ -42,13 +42,18 @@ session is one with f "session" and value opened, moved, closed or expired.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from random import Random
 
 from weaklink.harness.base.durations import interval
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.state_machine import ClientCore, Core
-from weaklink.harness.contracts.system import Carries, Invariants, System, node_names
+from weaklink.harness.contracts.system import (
+    Carries,
+    Invariants,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.invariant import ReplicaInvariants
 from weaklink.systems.raft.message import record_types, wire_types
@@ -88,7 +93,7 @@ OPERATIONS = frozenset(
 TICKS = 6  # of a session's timeout, one such part is how often servers tell whom they have heard
 
 
-class ZooKeeper(System):
+class ZooKeeper(StateMachineSystem):
     """The system. `read_mode` is how a register is read: "plain" or "sync". `timeout` is the time a
     client gives an operation, `session_timeout` that after which a silent client's session is
     ended; `election_timeout` (to twice that, at random) and `heartbeat` are the log's. After
@@ -98,7 +103,6 @@ class ZooKeeper(System):
 
     name = "zookeeper"
     roles = frozenset({"leader", "follower"})
-    states = frozenset({"snapshot"})
     supports = OPERATIONS
     message = (
         wire_types(Command)
@@ -114,10 +118,13 @@ class ZooKeeper(System):
         | Heard
     )
     record = record_types(Command)
-    carries: Mapping[type, Carries] = {
-        Request: Carries.of("body", Write | Query | Sync),
-        Forward: Carries.of("op", Write),
-    }
+    capabilities = SystemCapabilities(
+        states=frozenset({"snapshot"}),
+        carried_operations={
+            Request: Carries.of("body", Write | Query | Sync),
+            Forward: Carries.of("op", Write),
+        },
+    )
 
     def __init__(
         self,

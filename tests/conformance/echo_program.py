@@ -11,7 +11,17 @@ from typing import Any
 
 from weaklink import for_plans
 from weaklink.harness.base.durations import duration
-from weaklink.harness.contracts.external_system import Client, Database, Launch, Place, Places, Seen
+from weaklink.harness.contracts.external_system import (
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
+    SimulationSupport,
+)
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.op import Op, ok, seen
 from weaklink.harness.testing.echo import Echo
@@ -19,7 +29,7 @@ from weaklink.harness.testing.echo import Echo
 NODE = Path(__file__).with_name("echo_node.py")
 
 
-async def asked(place: Place, f: str, value: Any = None) -> Any:
+async def asked(place: NodeAddress, f: str, value: Any = None) -> Any:
     """A node's reply to one packet, for which there is no time limit."""
     with socket.socket(type=socket.SOCK_DGRAM) as line:
         line.setblocking(False)
@@ -30,7 +40,7 @@ async def asked(place: Place, f: str, value: Any = None) -> Any:
 class EchoClient:
     """As that of the echo system."""
 
-    def __init__(self, place: Place, sees: Seen) -> None:
+    def __init__(self, place: NodeAddress, sees: ObservationCallback) -> None:
         self._place, self._sees, self._count = place, sees, 0
 
     async def invoke(self, op: Op) -> Op:
@@ -47,22 +57,25 @@ class EchoClient:
 
 
 @for_plans
-class EchoProgram(Database):
-    name, supports, reads = "echo", Echo.supports, frozenset()
-    may_be_python = dumps = True
+class EchoProgram(ExternalSystem):
+    name, supports = "echo", Echo.supports
+    capabilities = ExternalCapabilities(simulation=SimulationSupport.PYTHON)
 
     def __init__(self, nodes: int, timeout: str = "300ms", managers: int = 0) -> None:
         super().__init__(nodes)
-        self.managers, self.timeout = node_names(managers, "m"), duration(timeout)
+        self.managers = node_names(managers, "m")
+        self.client_settings = ClientSettings(
+            read_operations=frozenset(), timeout=duration(timeout)
+        )
 
-    def launch(self, me: Place, places: Places, folder: str) -> Launch:
+    def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
         ports = (f"{name}={place.ports['client']}" for name, place in places.items())
-        return Launch((sys.executable, str(NODE), me.name, f"{folder}/data", *ports))
+        return LaunchSpec((sys.executable, str(NODE), me.name, f"{folder}/data", *ports))
 
     async def open_client(
-        self, me: str, node: str, places: Places, seen: Seen, *, pinned: bool
-    ) -> Client:
+        self, me: str, node: str, places: NodeAddresses, seen: ObservationCallback, *, pinned: bool
+    ) -> ExternalClient:
         return EchoClient(places[node], seen)
 
-    async def dump(self, me: Place) -> Any:
+    async def dump(self, me: NodeAddress) -> Any:
         return await asked(me, "dump")

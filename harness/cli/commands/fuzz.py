@@ -26,7 +26,7 @@ from weaklink.harness.cli.failure_db import FailedRuns, Saved
 from weaklink.harness.cli.progress import LINE_EVERY
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Result, Verdict
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.fuzz import ROUNDS, drawn, drawn_settings, drawn_values, promising
 from weaklink.harness.fuzz.fault_schedules import unpromised
 from weaklink.harness.history.formatting import clean, several
@@ -375,7 +375,11 @@ def _shared(runs: Sequence[Drawn]) -> str:
 def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
     """A program may refuse to start or to work with the `values` that were drawn for it. That is no
     failure: the runs that keep their plan's values say whether it works at all."""
-    if outcome.exit != EXIT_BROKEN or not values or not foreign(build.system_of(plan)):
+    if (
+        outcome.exit != EXIT_BROKEN
+        or not values
+        or not isinstance(build.system_of(plan), ExternalSystem)
+    ):
         return outcome
     why = outcome.notes[0].partition(" (all of it: ")[0]
     if outcome.ops and NEVER_WORKED not in why:  # something else broke

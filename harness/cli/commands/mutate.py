@@ -18,7 +18,7 @@ from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.system import plain
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.history.formatting import several
 from weaklink.harness.mutation import LIES
 from weaklink.harness.mutation.allowed import why_legal
@@ -249,7 +249,8 @@ def _do(flags: Flags, piece: Piece) -> Heard:
     """Run a piece, and keep nothing of it."""
     plan, lie = piece.plan, None
     if piece.lie:
-        known = getattr(plain(build.system_of(plan)), "reads", ())
+        system = build.system_of(plan)
+        known = system.client_settings.read_operations if isinstance(system, ExternalSystem) else ()
         own = asking(plan.workload.options.get("operations", {}))
         lie = LIES[piece.lie](plan, own.union(known))
     command = run_command(plan, flags)

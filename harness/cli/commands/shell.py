@@ -24,7 +24,6 @@ from weaklink.harness.plan.parser import HOSTS
 from weaklink.harness.plan.ssh_target import remote
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import program
-from weaklink.harness.runner.validation import has_relays, says_what_it_holds
 from weaklink.harness.shell import fault, parser, session_log
 from weaklink.harness.shell.command_set import CONNECT, ENDED, Dialect, Request
 from weaklink.harness.shell.session_log import Journal, Seat
@@ -50,7 +49,9 @@ def shell(what: str, *, nodes: int | None, sets: Sequence[str], hosts: str | Non
     spec = replace(asked.spec, options={**dialect.options, **asked.spec.options})
     system = dialect.prepare(build.system(spec))
     terminal = Terminal(parser.every_word(dialect))
-    uncut = "" if asked.hosts != "local" or has_relays(system) else why_not_as_local()
+    uncut = (
+        "" if asked.hosts != "local" or system.capabilities.supports_relays else why_not_as_local()
+    )
     table = Shell(asked.name, dialect, system, terminal, uncut)
     setup = Setup(
         spec=spec,
@@ -274,7 +275,7 @@ class Shell:
         return []
 
     def _nodes(self) -> str:
-        dumps = self._console.dumps() if says_what_it_holds(self._system) else {}
+        dumps = self._console.dumps() if self._system.reports_state else {}
         applied = {n: self._dialect.applied(dumps[n]) for n in self._system.nodes if n in dumps}
         return session_log.table(
             self._console.view(), self._seats, applied, self._dialect, self._parted

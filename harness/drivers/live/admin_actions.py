@@ -13,7 +13,14 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.external_system import Database, Place, Places
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    NodeAddress,
+    NodeAddresses,
+    SupportsBackup,
+    SupportsMembership,
+    SupportsVersion,
+)
 from weaklink.harness.contracts.nemesis import Load, Run, Save
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live import host_files
@@ -23,36 +30,42 @@ from weaklink.harness.history.node_state import NodeId
 
 ASK_LIMIT = 1.0  # seconds for a node to say its version
 
-Laid = tuple[Place, Places, str]  # where a node is, where it sees all, and its folder
-Command = Callable[[Place, Places, str, str], Sequence[str]]  # the last is the backup's file
+Laid = tuple[NodeAddress, NodeAddresses, str]  # where a node is, where it sees all, and its folder
+Command = Callable[
+    [NodeAddress, NodeAddresses, str, str], Sequence[str]
+]  # the last is the backup's file
 
 
 class Operator:
     """The operator of one run. `laid` says where nodes are."""
 
-    def __init__(self, setup: Setup, database: Database, laid: Callable[[Member], Laid]) -> None:
+    def __init__(
+        self, setup: Setup, database: ExternalSystem, laid: Callable[[Member], Laid]
+    ) -> None:
         self._setup, self._database, self._laid = setup, database, laid
-        self._changed: dict[NodeId, Database] = {}
+        self._changed: dict[NodeId, ExternalSystem] = {}
         self._backup = b""
         self._running: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}  # by tag
 
-    def database(self, node: NodeId) -> Database:
+    def database(self, node: NodeId) -> ExternalSystem:
         """By what a node is started: the plan's own database, or that which it was changed to."""
         return self._changed.get(node, self._database)
 
-    def made(self, member: Member, to: Mapping[str, Any]) -> Database:
+    def made(self, member: Member, to: Mapping[str, Any]) -> ExternalSystem:
         """The database whose service has these options, too. Raises InfrastructureError where it
         would start the node as before."""
         now = self._setup.changed(member.name, to) if to else self._database
-        assert isinstance(now, Database)
-        now.part(member.name).replaced = self._database.part(member.name).replaced
+        assert isinstance(now, ExternalSystem)
+        old, new = self._database.service_of(member.name), now.service_of(member.name)
+        if isinstance(old, SupportsMembership) and isinstance(new, SupportsMembership):
+            new.replaced_nodes = old.replaced_nodes
         if now.launch(*self._laid(member)) == self.database(member.name).launch(
             *self._laid(member)
         ):
             raise InfrastructureError(f"{member.name} would be started as before")
         return now
 
-    async def change(self, member: Member, to: Database) -> dict[str, str]:
+    async def change(self, member: Member, to: ExternalSystem) -> dict[str, str]:
         """Have a node be started by this from now on; the proof is its version until then."""
         self._changed[member.name] = to
         return await self.version(member, "was")
@@ -61,16 +74,19 @@ class Operator:
         """What a node that was changed says of its version, under this name; nothing where it does
         not."""
         version, name = "", member.name
-        if name in self._changed and member.running is not None and not member.paused:
+        service = self._database.service_of(name)
+        is_running = member.running is not None and not member.paused
+        if name in self._changed and is_running and isinstance(service, SupportsVersion):
             with contextlib.suppress(Exception):
                 async with asyncio.timeout(ASK_LIMIT):
-                    version = await self._database.part(name).version(self._laid(member)[0])
+                    version = await service.version(self._laid(member)[0])
         return {when: version} if version else {}
 
     async def back_up(self, action: Save | Load, member: Member) -> dict[str, int]:
         """Have a node take a backup, which is kept for all; or make its data of that. It keeps its
         own data where that fails. Raises InfrastructureError."""
-        call, part = member.host.call, self._database.part(member.name)
+        call, part = member.host.call, self._database.service_of(member.name)
+        assert isinstance(part, SupportsBackup)  # Checked with the plan.
         folder, before = f"{member.folder}/backup", f"{member.data}.old"
         file = f"{folder}/all"
         if isinstance(action, Save):
@@ -111,11 +127,11 @@ class Operator:
             )
         return {"exit": 0}
 
-    async def _run(self, member: Member, part: Database, make: Command, file: str) -> None:
+    async def _run(self, member: Member, part: ExternalSystem, make: Command, file: str) -> None:
         """Run a command on a node's host. Raises InfrastructureError where it fails."""
         me, places, folder = self._laid(member)
         own = {name: places[name] for name in everyone(part)}
         command = make(me, own, folder, file)
-        ran = await member.host.run(command, limit=part.wait)
+        ran = await member.host.run(command, limit=part.node_settings.startup_timeout_s)
         if ran.code:
             raise InfrastructureError(f"{member.name}: {shlex.join(command)}: {ran.text}")

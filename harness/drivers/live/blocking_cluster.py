@@ -16,7 +16,7 @@ from msgspec import UNSET, UnsetType
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Invoke, Setup
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
 from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
 from weaklink.harness.drivers.live.environment import Stage
@@ -87,7 +87,7 @@ class Console:
         """Carry out actions on the cluster at the same time; returns their outcomes."""
         return self.call(self._stage.carry_out(*actions))
 
-    def place(self, node: NodeId) -> Place:
+    def place(self, node: NodeId) -> NodeAddress:
         """Where clients reach a node of a database."""
         assert isinstance(self._stage.cluster, ExternalCluster)
         return self._stage.cluster.network.routes[CLIENTS][node]

@@ -13,15 +13,15 @@ from functools import partial
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Invoke, Setup
+from weaklink.harness.contracts.driver import ClientFactory, Invoke, Setup
 from weaklink.harness.contracts.external_system import (
     Answered,
     Asked,
     Begun,
-    Client as LibraryClient,
-    Database,
     Dropped,
-    Places,
+    ExternalClient,
+    ExternalSystem,
+    NodeAddresses,
     Told,
     error_text,
     outcome_of,
@@ -37,7 +37,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.contracts.system import System, plain
 from weaklink.harness.drivers.live.clocks import Clock, Timers
 from weaklink.harness.drivers.live.network.connections import Codec, Dial, Place
 from weaklink.harness.drivers.live.stdio_cluster import Line, StdioCluster
@@ -83,14 +82,14 @@ class Clients:
         self._administrators = 0
         self._administered: asyncio.Future[Op] = self._loop.create_future()
 
-    async def enter(self, database: Database, places: Places) -> None:
+    async def enter(self, database: ExternalSystem, places: NodeAddresses) -> None:
         """A foreign database: its nodes are asked through gateways. Returns once the clients have
         begun that take long for it. Raises InfrastructureError."""
         gateways = {
             node: Gateway(database, node, places, partial(self._received, node)) for node in places
         }
         self._connections.update(gateways)
-        if database.slow_clients:
+        if database.client_settings.slow_start:
             nodes = self._setup.system.nodes
             count = self._setup.concurrency // self._setup.pipeline
             await asyncio.gather(*(gateways[nodes[i % len(nodes)]].begin() for i in range(count)))
@@ -143,7 +142,7 @@ class Clients:
         if client is None:
             self._administrators += 1
             name = f"admin{self._administrators}"
-            client = self._administrator = self._make(name, home, plain(self._setup.system))
+            client = self._administrator = self._make(name, home, self._setup.system.client)
         self._administered = self._loop.create_future()
         self._carry_out(client, client.core.invoke(op, self._clock.now()))
         return await self._administered
@@ -156,11 +155,11 @@ class Clients:
             connection.close()
 
     def _hire(self, name: NodeId, place: int) -> Client:
-        system = self._setup.system
-        return self._make(name, system.nodes[place % len(system.nodes)], system)
+        nodes = self._setup.system.nodes
+        return self._make(name, nodes[place % len(nodes)], self._setup.create_client)
 
-    def _make(self, name: NodeId, home: NodeId, system: System) -> Client:
-        core = system.client(name, home, stream(self._setup.seed, name))
+    def _make(self, name: NodeId, home: NodeId, create: ClientFactory) -> Client:
+        core = create(name, home, stream(self._setup.seed, name))
         timers = Timers(self._loop, self._clock, partial(self._fired, name))
         client = self._clients[name] = Client(name, core, timers)
         return client
@@ -221,7 +220,7 @@ class Clients:
 class _Session:
     """A client of the library, or its being opened; and its operations that are open."""
 
-    def __init__(self, opening: asyncio.Task[LibraryClient]) -> None:
+    def __init__(self, opening: asyncio.Task[ExternalClient]) -> None:
         self.opening = opening
         self.running: set[asyncio.Task[None]] = set()
         self.turn = asyncio.Lock()  # of clients that are slow to start, which several may share
@@ -241,9 +240,9 @@ class Gateway:
 
     def __init__(
         self,
-        database: Database,
+        database: ExternalSystem,
         node: NodeId,
-        places: Places,
+        places: NodeAddresses,
         received: Callable[[NodeId, Message], None],
     ) -> None:
         self._database, self._node, self._places = database, node, places
@@ -260,7 +259,7 @@ class Gateway:
                 task.cancel()
             return
         assert isinstance(message, Asked)
-        if message.pinned and self._database.slow_clients:
+        if message.pinned and self._database.client_settings.slow_start:
             session = self._least_busy()
         else:
             session = self._session(name, pinned=message.pinned)
@@ -285,7 +284,7 @@ class Gateway:
         """Close a client that has retired; one that is slow to start goes on with another name."""
         for pinned in (False, True):
             session = self._sessions.pop((name, pinned), None)
-            if session is not None and self._database.slow_clients:
+            if session is not None and self._database.client_settings.slow_start:
                 self._spare.append(session)
             elif session is not None:
                 self._close(session)
@@ -324,7 +323,7 @@ class Gateway:
             self._spare = there
         return min(there, key=lambda session: len(session.running))
 
-    async def _open(self, name: NodeId, *, pinned: bool) -> LibraryClient:
+    async def _open(self, name: NodeId, *, pinned: bool) -> ExternalClient:
         def seen(op: Op) -> None:
             self._received(name, Told(op))
 
@@ -336,7 +335,7 @@ class Gateway:
         except Exception as error:  # whatever a library raises: nothing was sent
             done = fail(asked.op, ["unavailable", error_text(error)])
         else:
-            if self._database.slow_clients:
+            if self._database.client_settings.slow_start:
                 async with session.turn:
                     self._received(name, Begun(asked.token))
                     done = await self._invoke(client, asked.op)
@@ -344,11 +343,11 @@ class Gateway:
                 done = await self._invoke(client, asked.op)
         self._received(name, Answered(asked.token, done))
 
-    async def _invoke(self, client: LibraryClient, op: Op) -> Op:
+    async def _invoke(self, client: ExternalClient, op: Op) -> Op:
         try:
             return await client.invoke(op)
         except Exception as error:  # an answer that the client did not expect
-            return outcome_of(op, error, self._database.reads)
+            return outcome_of(op, error, self._database.client_settings.read_operations)
 
     def _ended(self, session: _Session, key: tuple[NodeId, int], task: asyncio.Task[None]) -> None:
         """A bug of ours ends the run: an operation must have an outcome."""
@@ -359,7 +358,7 @@ class Gateway:
             asyncio.get_running_loop().call_exception_handler(what)
 
 
-def _failed(opening: asyncio.Task[LibraryClient]) -> bool:
+def _failed(opening: asyncio.Task[ExternalClient]) -> bool:
     return opening.done() and (opening.cancelled() or opening.exception() is not None)
 
 

@@ -159,7 +159,7 @@ class Cluster(ABC):
             self.roles.copy(),
             self.members.now,
             self.ills.now,
-            services=getattr(system, "services", {}),
+            services=system.services,
         )
 
     async def dumps(self) -> dict[NodeId, Dump]:

@@ -9,7 +9,10 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    SupportsQueries,
+)
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
@@ -20,7 +23,7 @@ from weaklink.harness.contracts.nemesis import (
     Shape,
     Start,
 )
-from weaklink.harness.contracts.stdio_node import speaks
+from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live.child_runtime import to_its_end
 from weaklink.harness.drivers.live.client import Clients
@@ -40,6 +43,16 @@ from weaklink.harness.faults.injection import (
 from weaklink.harness.history.op import Op
 
 
+def _create_cluster(setup: Setup, folder: Path, options: Options) -> Cluster:
+    match setup.system:
+        case ExternalSystem():
+            return ExternalCluster(setup, folder, options)
+        case StdioSystem():
+            return StdioCluster(setup, folder, options)
+        case _:
+            return StateMachineCluster(setup, folder, options)
+
+
 class Stage:
     """Whoever creates one, inside the loop, must `close` it. `completed` and `observed` take what
     clients answer and observe."""
@@ -53,12 +66,7 @@ class Stage:
     ) -> None:
         self.options = Options.of(setup.options, len(everyone(setup.system)))
         self.clock = RunClock()
-        make: Callable[[Setup, Path, Options], Cluster] = (
-            ExternalCluster if foreign(setup.system) else StateMachineCluster
-        )
-        if speaks(setup.system):
-            make = StdioCluster
-        self.cluster = make(setup, folder, self.options)
+        self.cluster = _create_cluster(setup, folder, self.options)
         self.clients = Clients(setup, self.clock, completed, observed)
         self.questions: Questions | None = None
         self._promises, self._observed = setup.promises, observed
@@ -78,6 +86,7 @@ class Stage:
             self.cluster.origin = time.monotonic_ns()  # clients may have taken long to begin
             if self._promises:
                 database, aside = self.cluster.database, self.cluster.network.direct
+                assert isinstance(database, SupportsQueries)  # Checked with the plan.
                 self.questions = Questions(
                     self._promises, database, aside, self.clock, self._observed
                 )

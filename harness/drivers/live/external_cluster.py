@@ -22,7 +22,11 @@ from typing import Any
 
 from weaklink.harness.base.errors import InfrastructureError, PortTaken
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.external_system import error_text, foreign
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    error_text,
+    fetch_state,
+)
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Change,
@@ -70,8 +74,8 @@ class ExternalCluster(Cluster):
 
     def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
         super().__init__(setup, folder, options)
-        database = foreign(setup.system)
-        assert database is not None
+        database = setup.system
+        assert isinstance(database, ExternalSystem)
         self.database = database
         self.network = ExternalNetwork(
             database,
@@ -94,7 +98,7 @@ class ExternalCluster(Cluster):
 
     async def open(self) -> None:
         setup, database, network = self._setup, self.database, self.network
-        services = {name: database.part(name) for name in self._nodes}
+        services = {name: database.service_of(name) for name in self._nodes}
         check_client_libraries(dict.fromkeys((database, *services.values())))
         await self.hosts.open()
         await check_programs(self.hosts, services, with_tools=Save in setup.nemesis.needs)
@@ -173,7 +177,7 @@ class ExternalCluster(Cluster):
             ):  # A lost host is reported through `failed`.
                 if conflict := await member.host.call(taken, place.address, ports):
                     error = PortTaken(f"{conflict} while {node} was down: {error}")
-        restarts = self.database.part(node).restarts
+        restarts = self.database.service_of(node).node_settings.restart_on_exit
         if member.running is None and restarts is False:
             error = type(error)(f"{error}\n{RESTART_HINT}")
         if member.running is None and restarts:
@@ -226,7 +230,7 @@ class ExternalCluster(Cluster):
         if not isinstance(action, Change):
             return Outcome(True, "", await operator.back_up(action, member))
         database = operator.made(member, action.to)
-        await check_programs(self.hosts, {member.name: database.part(member.name)})
+        await check_programs(self.hosts, {member.name: database.service_of(member.name)})
         return Outcome(True, "", await operator.change(member, database))
 
     # Observation
@@ -234,7 +238,7 @@ class ExternalCluster(Cluster):
     async def dump(self, node: NodeId, limit: float = RESPONSE_TIMEOUT_S) -> Dump | None:
         try:
             async with asyncio.timeout(limit):
-                state = await self.database.dump(self.network.addresses[node])
+                state = await fetch_state(self.database, self.network.addresses[node])
             return None if state is None else dump_of([], state)
         except Exception as error:
             event = f"did not say what it holds ({error_text(error)})"

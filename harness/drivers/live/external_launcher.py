@@ -11,7 +11,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.external_system import Database, Launch, Place
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    LaunchSpec,
+    NodeAddress,
+    SimulationSupport,
+)
 from weaklink.harness.contracts.nemesis import CLIENTS, FULL
 from weaklink.harness.drivers.live import host_files, node_faults
 from weaklink.harness.drivers.live.admin_actions import Laid, Operator
@@ -38,7 +43,7 @@ class ExternalLauncher:
     def __init__(
         self,
         setup: Setup,
-        database: Database,
+        database: ExternalSystem,
         network: ExternalNetwork,
         disks: ProgramDisks,
         clocks: ProgramClocks,
@@ -57,22 +62,24 @@ class ExternalLauncher:
         await node_faults.start_afresh(member.host.call, Path(member.wal))
 
     async def launch(self, member: Member) -> Running:
-        service = self._database.part(member.name)
+        service = self._database.service_of(member.name)
         spec = self.operator.database(member.name).launch(*self._layout(member))
-        programs = [need.what for need in service.needs if "/" not in need.what]
+        programs = [
+            need.name for need in service.node_settings.requirements if "/" not in need.name
+        ]
         prefix = await self._disks.mount(member)
         environment = {**spec.environment, **await self._clocks.make_ready(member, programs)}
         environment = self._network.hand_over_ports(member.name, environment)
-        member.stop_signal = signal.Signals[service.stop_signal]
+        member.stop_signal = signal.Signals[service.node_settings.stop_signal]
         running = await self._execute(member, replace(spec, environment=environment), prefix)
         self._network.open_relays(member.name, for_clients=False)
         return running
 
     async def launch_job(self, job: Member) -> Running:
         """Start a one-off command, such as a migration, which sees the nodes as clients do."""
-        names, address = self._database.part(job.name).ports, job.host.address
+        names, address = self._database.service_of(job.name).node_settings.ports, job.host.address
         ports = dict(zip(names, free(address, len(names)), strict=True))
-        place = self._network.advertised(Place(job.name, address, ports))
+        place = self._network.advertised(NodeAddress(job.name, address, ports))
         spec = self._database.launch(place, self._network.advertised_to(CLIENTS), job.folder)
         return await self._execute(job, spec)
 
@@ -85,14 +92,16 @@ class ExternalLauncher:
             return False
         return await self._disks.has_refused(member) or member.write_rejected
 
-    async def _execute(self, member: Member, spec: Launch, prefix: Sequence[str] = ()) -> Running:
+    async def _execute(
+        self, member: Member, spec: LaunchSpec, prefix: Sequence[str] = ()
+    ) -> Running:
         """Write the files of a node or job, and start its command after `prefix`."""
-        service, folder = self._database.part(member.name), member.folder
+        service, folder = self._database.service_of(member.name), member.folder
         await member.host.call(host_files.make, member.data)
         for name, text in {**spec.files, "command": shlex.join(spec.argv)}.items():
             await member.host.call(host_files.write, f"{folder}/{name}", text.encode())
-        argv = (*prefix, *(AS_NOBODY if service.refuses_root else ()), *spec.argv)
-        is_beside = service.stands_beside()
+        argv = (*prefix, *(AS_NOBODY if service.node_settings.run_as_non_root else ()), *spec.argv)
+        is_beside = service.capabilities.simulation is SimulationSupport.NATIVE_SERVER
         return await member.start(spec.environment, argv=argv, cwd=folder, is_beside=is_beside)
 
     def _layout(self, member: Member) -> Laid:

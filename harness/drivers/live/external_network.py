@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Database, Place, Places
+from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.faketime import sharing
 from weaklink.harness.drivers.live.hosts.host import Host, Hosts, distinct
@@ -42,7 +42,7 @@ class ExternalNetwork:
 
     def __init__(
         self,
-        database: Database,
+        database: ExternalSystem,
         hosts: Hosts,
         nodes: Mapping[NodeId, Member],
         *,
@@ -53,14 +53,14 @@ class ExternalNetwork:
         self._hosts = hosts
         self._nodes = nodes
         self._base_port = base_port
-        self.addresses: dict[NodeId, Place] = {}
-        self.routes: Mapping[NodeId, Places] = {}
-        self.direct: Places = {}
+        self.addresses: dict[NodeId, NodeAddress] = {}
+        self.routes: Mapping[NodeId, NodeAddresses] = {}
+        self.direct: NodeAddresses = {}
         has_namespaces = isinstance(hosts, Namespaces)
         self._uses_loopback = isinstance(hosts, SimulatedHosts) or (
-            has_namespaces and is_local and database.at_localhost
+            has_namespaces and is_local and database.node_settings.share_localhost
         )
-        self._port_forwarder = Reach(database.reach if has_namespaces else ())
+        self._port_forwarder = Reach(database.node_settings.host_services if has_namespaces else ())
         self._relays: Relayed | None = None
         self._reservations: dict[NodeId, Reserved] = {}  # Only in this machine's own network.
         self._observed_ports: set[tuple[int, NodeId]] = set()  # Where nodes have listened so far.
@@ -71,7 +71,7 @@ class ExternalNetwork:
         self.direct = self.addresses = self._assign_addresses()
         if isinstance(fabric, Relayed):
             self._relays = fabric
-            by_name = self._database.by_name
+            by_name = self._database.capabilities.supports_peer_aliases
             self.routes = fabric.lay(self.addresses, self._identify_caller, by_name=by_name)
         else:
             self.routes = dict.fromkeys((*self.addresses, CLIENTS), self.addresses)
@@ -92,11 +92,11 @@ class ExternalNetwork:
         """Stop forwarding ports. Call `release_ports` once the nodes have exited."""
         await self._port_forwarder.close()
 
-    def advertised(self, place: Place) -> Place:
+    def advertised(self, place: NodeAddress) -> NodeAddress:
         """Return an address in the form in which programs are given it."""
         return replace(place, address=LOOPBACK) if self._uses_loopback else place
 
-    def advertised_to(self, name: NodeId) -> Places:
+    def advertised_to(self, name: NodeId) -> NodeAddresses:
         """Return the addresses of all nodes as they are given to one node, or to CLIENTS."""
         return {node: self.advertised(place) for node, place in self.routes[name].items()}
 
@@ -131,21 +131,25 @@ class ExternalNetwork:
             reservation.close()
         self._reservations.clear()
 
-    def _assign_addresses(self) -> dict[NodeId, Place]:
+    def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
         """Use the default ports if each node has a host to itself, and distinct ports otherwise."""
         hosts = self._hosts
-        defaults = {node: self._database.part(node).ports for node in self._nodes}
+        defaults = {
+            node: self._database.service_of(node).node_settings.ports for node in self._nodes
+        }
         is_shared = hosts.kind == "local"  # Other runs may use the same network.
         have_own_hosts = not is_shared and len(distinct(hosts)) == len(defaults)
         if have_own_hosts and not (self._base_port or self._uses_loopback):
-            return {node: Place(node, hosts.of[node].address, defaults[node]) for node in defaults}
+            return {
+                node: NodeAddress(node, hosts.of[node].address, defaults[node]) for node in defaults
+            }
         count = sum(map(len, defaults.values()))
         first = self._base_port or FREE[0] + count
         numbers = iter(range(first, first + count))
         if is_shared and not self._base_port:
             numbers = iter(free(hosts.own.address, count))
         addresses = {
-            node: Place(node, hosts.of[node].address, {name: next(numbers) for name in ports})
+            node: NodeAddress(node, hosts.of[node].address, {name: next(numbers) for name in ports})
             for node, ports in defaults.items()
         }
         if is_shared:
@@ -208,7 +212,11 @@ class ExternalNetwork:
             if not listing.code
             for service in loopback_nat.missed(listing.out, own_addresses, machine_ports)
         )
-        services = ", ".join(service for service in missed if service not in self._database.reach)
+        services = ", ".join(
+            service
+            for service in missed
+            if service not in self._database.node_settings.host_services
+        )
         if not services:
             return ()
         problem = f"{services} cannot be reached from the run's own network"

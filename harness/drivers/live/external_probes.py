@@ -11,7 +11,12 @@ import time
 from collections.abc import Awaitable, Callable
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Database, Place
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    NodeAddress,
+    check_ready,
+    fetch_role,
+)
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -34,7 +39,10 @@ class ReadinessProbe:
     """
 
     def __init__(
-        self, database: Database, network: ExternalNetwork, is_blocked: Callable[[Member], bool]
+        self,
+        database: ExternalSystem,
+        network: ExternalNetwork,
+        is_blocked: Callable[[Member], bool],
     ) -> None:
         self._database = database
         self._network = network
@@ -46,9 +54,12 @@ class ReadinessProbe:
 
     async def wait_until_ready(self, member: Member) -> None:
         """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
-        ready_text, started = self._database.part(member.name).greeting, time.monotonic()
+        ready_text, started = (
+            self._database.service_of(member.name).node_settings.ready_log_pattern,
+            time.monotonic(),
+        )
 
-        async def is_ready(place: Place) -> bool:
+        async def is_ready(place: NodeAddress) -> bool:
             if ready_text:
                 log = await member.host.call(host_files.read, member.log)
                 if ready_text.encode() not in log:
@@ -57,28 +68,31 @@ class ReadinessProbe:
                 return False
             await _accepts_connections(place)
             await self._network.route_new_ports(member)
-            return await self._database.ready(place)
+            return await check_ready(self._database, place)
 
         await self._wait_until(member, is_ready, "ready")
 
     async def wait_until_serving(self, member: Member) -> None:
         """Wait until a restarted node serves requests, exits, is blocked, or times out."""
-        deadline = time.monotonic() + self._database.part(member.name).wait
+        deadline = (
+            time.monotonic()
+            + self._database.service_of(member.name).node_settings.startup_timeout_s
+        )
         while member.running is not None and time.monotonic() < deadline:
             if self._is_blocked(member):
                 return
             if not await _failure_reason(
-                self._database.ready(self._network.addresses[member.name])
+                check_ready(self._database, self._network.addresses[member.name])
             ):
                 return
             await asyncio.sleep(READY_INTERVAL_S)
 
     async def _wait_until(
-        self, member: Member, check: Callable[[Place], Awaitable[bool]], state: str
+        self, member: Member, check: Callable[[NodeAddress], Awaitable[bool]], state: str
     ) -> None:
         """Poll until `check` passes, then admit clients. Being blocked restarts the timeout."""
         place = self._network.addresses[member.name]
-        timeout_s = self._database.part(member.name).wait
+        timeout_s = self._database.service_of(member.name).node_settings.startup_timeout_s
         deadline = time.monotonic() + timeout_s
         while True:
             if self._is_blocked(member):
@@ -106,7 +120,7 @@ class ReadinessProbe:
 
 async def poll_role(
     member: Member,
-    database: Database,
+    database: ExternalSystem,
     network: ExternalNetwork,
     roles: Roles,
     *,
@@ -119,14 +133,14 @@ async def poll_role(
     after two identical responses in a row.
     """
     interval_s = SIMULATED_ROLE_INTERVAL_S if is_simulated else ROLE_INTERVAL_S
-    has_terms = database.part(member.name).has_terms
+    has_terms = database.service_of(member.name).capabilities.has_terms
     role: Role | None = None
     while True:
         previous, role, is_sure = role, None, True
         if member.runs():
             with contextlib.suppress(Exception):
                 async with asyncio.timeout(PROBE_TIMEOUT_S):
-                    role = await database.role(network.addresses[member.name])
+                    role = await fetch_role(database, network.addresses[member.name])
         if not member.paused:  # Its previous role is stale, whatever the epoch.
             roles.clear(member.name)
         if role is not None:
@@ -151,7 +165,7 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
         return ": ".join([type(error).__name__, *first_line])
 
 
-async def _accepts_connections(place: Place) -> bool:
+async def _accepts_connections(place: NodeAddress) -> bool:
     """Connect to a node's client port, if it has one. Raise OSError on failure."""
     if "client" in place.ports:
         _, writer = await asyncio.open_connection(place.address, place.ports["client"])

@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection, Mapping
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Database
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsSetupTasks
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
@@ -26,7 +26,7 @@ class StartupSequence:
 
     def __init__(
         self,
-        database: Database,
+        database: ExternalSystem,
         network: ExternalNetwork,
         supervisor: Supervisor,
         launcher: ExternalLauncher,
@@ -44,11 +44,12 @@ class StartupSequence:
         Raises:
             InfrastructureError: If one of them fails or times out.
         """
-        for stage in self._database.stages():
+        for stage in self._database.startup_stages():
             members = [nodes[name] for name in stage if name in nodes]
             steps = [
-                self._run_setup_task(name)
-                if name in self._database.deeds
+                self._run_setup_task(self._database, name)
+                if isinstance(self._database, SupportsSetupTasks)
+                and name in self._database.setup_tasks
                 else self._run_job(Member(name, job_host))
                 for name in stage
                 if name not in nodes
@@ -71,7 +72,7 @@ class StartupSequence:
 
     async def _run_job(self, job: Member) -> None:
         """Run a one-off command, such as a migration, to completion."""
-        timeout_s = self._database.part(job.name).wait
+        timeout_s = self._database.service_of(job.name).node_settings.startup_timeout_s
         running = await self._launcher.launch_job(job)
         try:
             async with asyncio.timeout(timeout_s):
@@ -85,15 +86,16 @@ class StartupSequence:
             lines = await job.host.call(host_files.tail, job.log)
             raise InfrastructureError(f"{job.name} {failure}; last lines of {job.log}: {lines}")
 
-    async def _run_setup_task(self, name: str) -> None:
+    async def _run_setup_task(self, system: SupportsSetupTasks, name: str) -> None:
         """Retry a setup task until it succeeds or times out."""
-        deadline = time.monotonic() + self._database.wait
+        timeout_s = self._database.node_settings.startup_timeout_s
+        deadline = time.monotonic() + timeout_s
         while True:
             try:
-                await self._database.do(name, self._network.routes[CLIENTS])
+                await system.run_setup_task(name, self._network.routes[CLIENTS])
                 return
             except InfrastructureError as error:
                 if time.monotonic() > deadline:
-                    message = f"{name} could not be done in {self._database.wait:g} s"
+                    message = f"{name} could not be done in {timeout_s:g} s"
                     raise InfrastructureError(f"{message}: {error}") from None
             await asyncio.sleep(SETUP_RETRY_DELAY_S)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CUT, DEEDS, LOSS
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live.hosts.host import Hosts
@@ -38,7 +38,9 @@ def select_hosts(
     `failed` completes when a host is lost.
     """
     requested, names = setup.hosts, everyone(setup.system)
-    shares_network = foreign(setup.system) is None or options.fabric == PROXY or options.base_port
+    shares_network = (
+        not isinstance(setup.system, ExternalSystem) or options.fabric == PROXY or options.base_port
+    )
     if requested == "local" and (shares_network or (reason := why_not_as_local())):
         return LocalHosts(names, folder, reaper, "" if shares_network else reason)
     if requested in ("local", "namespaces"):
@@ -65,13 +67,13 @@ async def select_fabric(
     """
     if hosts.kind == SimulatedHosts.kind:
         return SimulatedFabric()
-    names, database = everyone(setup.system), foreign(setup.system)
+    names, is_external = everyone(setup.system), isinstance(setup.system, ExternalSystem)
     kind = options.fabric
-    is_relayed = database is not None and database.relayed and kind != NFT
+    is_relayed = is_external and setup.system.capabilities.supports_relays and kind != NFT
     if is_relayed and hosts.kind == "local":
         return Relayed(str(setup.seed), hosts.own.address)
     if kind == AUTO:
-        kind = PROXY if hosts.kind == "local" and not database else NFT
+        kind = PROXY if hosts.kind == "local" and not is_external else NFT
     if kind == NFT:
         effects: frozenset[str] = getattr(setup.nemesis, "disturbs", DEEDS)
         reason = await why_not(hosts) if effects else ""
@@ -81,11 +83,13 @@ async def select_fabric(
             return Relayed(str(setup.seed), hosts.own.address)
         # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
         if no_netem and (hasattr(setup.nemesis, "disturbs") or options.fabric == AUTO):
-            alternative = "" if database else ", or `fabric: proxy`"
+            alternative = "" if is_external else ", or `fabric: proxy`"
             reason = without_netem(netem_effects, no_netem) + alternative
         if not reason:
-            return Filtered(names, hosts, options.base_port, ours=not database, no_netem=no_netem)
-        if options.fabric == NFT or database:
+            return Filtered(
+                names, hosts, options.base_port, ours=not is_external, no_netem=no_netem
+            )
+        if options.fabric == NFT or is_external:
             if isinstance(hosts, LocalHosts) and hosts.why:
                 reason = f"nodes cannot have networks of their own: {hosts.why}"
             raise InfrastructureError(

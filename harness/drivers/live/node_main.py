@@ -30,6 +30,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     Snapshot,
 )
+from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live import child_runtime, clocks, control_channel
 from weaklink.harness.drivers.live.clocks import NodeClock, Timers
 from weaklink.harness.drivers.live.disks import wal as log
@@ -92,6 +93,7 @@ class Node:
         """Build the core, open the file, listen."""
         system = build.system(begin.spec, is_given=True)
         me = self._me = begin.me
+        assert isinstance(system, StateMachineSystem)
         self._core = system.node(me, stream(begin.seed, f"{me}/{begin.incarnation}"))
         awaited = Awaited(
             begin.moments, lambda _, *it: self.channel.send(control_channel.StateNote(*it))

@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 
 FREE = range(20_000, 30_000)  # ports that the machine gives nobody by itself
 IN_USE = "in use"
@@ -28,7 +28,7 @@ LISTENS = "0A"  # a socket's state in /proc/net/tcp
 class Reserved:
     """The ports of one node. Raises InfrastructureError where another has one of them."""
 
-    def __init__(self, place: Place) -> None:
+    def __init__(self, place: NodeAddress) -> None:
         self._place = place
         self._held: dict[int, socket.socket] = {}
         self._is_shared = False

@@ -8,7 +8,11 @@ from math import inf
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.external_system import Database, Places, error_text
+from weaklink.harness.contracts.external_system import (
+    NodeAddresses,
+    SupportsQueries,
+    error_text,
+)
 from weaklink.harness.contracts.properties import ALWAYS, IN_THE_END, Promise, Told
 from weaklink.harness.drivers.live.clocks import Clock
 from weaklink.harness.history.op import INFO, OK, PROMISE, Op, seen
@@ -27,8 +31,8 @@ class Questions:
     def __init__(
         self,
         promises: Sequence[Promise],
-        database: Database,
-        places: Places,
+        database: SupportsQueries,
+        places: NodeAddresses,
         clock: Clock,
         observed: Callable[[Op], None],
     ) -> None:
@@ -101,7 +105,7 @@ class Questions:
 
         async def ask(words: Mapping[str, Any]) -> Any:
             async with turns, asyncio.timeout(LIMIT):
-                return await self._database.ask(promise.question, self._places, words)
+                return await self._database.run_query(promise.question, self._places, words)
 
         if not promise.each:
             return await ask({})

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from msgspec import json
 
@@ -22,8 +22,7 @@ from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import CLIENTS, ClockFault, Cut, Link, Outcome, Shape
-from weaklink.harness.contracts.stdio_node import Body, Envelope, Speaking
-from weaklink.harness.contracts.system import plain
+from weaklink.harness.contracts.stdio_node import Body, Envelope, StdioSystem
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, Cluster
 from weaklink.harness.drivers.live.hosts.host import Running
@@ -51,7 +50,8 @@ class StdioCluster(Cluster):
 
     def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
         super().__init__(setup, folder, options)
-        self._system = cast(Speaking, plain(setup.system))
+        assert isinstance(setup.system, StdioSystem)
+        self._system = setup.system
         self._launcher = StdioLauncher(self._system, self._said)
         self._services = self._system.new_services(stream(setup.seed, "services"))
         self._latency = stream(setup.seed, "latency")
@@ -196,7 +196,7 @@ class StdioLauncher:
         stdin: The standard input of each node's latest process.
     """
 
-    def __init__(self, system: Speaking, on_line: Callable[[Member, bytes], None]) -> None:
+    def __init__(self, system: StdioSystem, on_line: Callable[[Member, bytes], None]) -> None:
         self._system = system
         self._on_line = on_line
         program, *arguments = system.program

@@ -18,7 +18,7 @@ from weaklink.harness.base.durations import SECOND, US, Nanos, show
 from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
-from weaklink.harness.contracts.external_system import foreign
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.drivers.live import host_files
@@ -106,9 +106,9 @@ class WorldDriver:
 
 def _libraries(system: System) -> list[str]:
     """The modules by which clients speak to a system, as far as they are installed."""
-    database = foreign(system)
-    parts = [database.part(name) for name in everyone(system)] if database else []
-    return sorted(filter(find_spec, {part.library.module for part in parts if part.library}))
+    assert isinstance(system, ExternalSystem)
+    libraries = {system.service_of(name).client_settings.library for name in everyone(system)}
+    return sorted(filter(find_spec, {library.module for library in libraries if library}))
 
 
 def _has_data(path: Path) -> bool:

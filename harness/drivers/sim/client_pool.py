@@ -7,8 +7,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import US
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.system import System, plain
+from weaklink.harness.contracts.driver import ClientFactory, Setup
 from weaklink.harness.drivers.sim.cluster import Client, Node
 from weaklink.harness.drivers.sim.simulator import Simulator
 from weaklink.harness.history.node_state import NodeId
@@ -67,7 +66,7 @@ class ClientPool:
         if client is None:
             self._administrator_count += 1
             name = f"admin{self._administrator_count}"
-            client = self._administrator = self._create(name, home, name, plain(self._setup.system))
+            client = self._administrator = self._create(name, home, name, self._setup.system.client)
         assert client.core is not None
         client.open[op.process] = (op, self._sim.now)
         self._sim.carry_out(client, client.core.invoke(op, self._sim.local(client)))
@@ -95,15 +94,19 @@ class ClientPool:
         client = self._by_group.get(group)
         if client is None:
             home = system.nodes[group // pipeline % len(system.nodes)]
-            client = self._create(f"c{process}", home, f"client/{process}", system)
+            client = self._create(
+                f"c{process}", home, f"client/{process}", self._setup.create_client
+            )
             if pipeline > 1:
                 self._by_group[group] = client
         return client
 
-    def _create(self, name: NodeId, home: NodeId, stream_name: str, system: System) -> Client:
+    def _create(
+        self, name: NodeId, home: NodeId, stream_name: str, create: ClientFactory
+    ) -> Client:
         self._endpoint_count += 1
         client = Client(name, self._endpoint_count & 0x7FFF)
-        client.core = system.client(name, home, stream(self._setup.seed, stream_name))
+        client.core = create(name, home, stream(self._setup.seed, stream_name))
         self._sim.endpoints[name] = client
         return client
 

@@ -24,7 +24,7 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.nemesis import ACTIONS, OF_PROGRAMS, Action, Administer, Outcome
 from weaklink.harness.contracts.state_machine import unlike
-from weaklink.harness.contracts.system import NoInvariants
+from weaklink.harness.contracts.system import NoInvariants, StateMachineSystem
 from weaklink.harness.drivers.sim.client_pool import ClientPool
 from weaklink.harness.drivers.sim.cluster import Network
 from weaklink.harness.drivers.sim.fault_target import SimCluster
@@ -88,6 +88,7 @@ class SimRun:
     """The main loop of one run. It executes the interpreter's commands and checks invariants."""
 
     def __init__(self, setup: Setup, steps: Steps) -> None:
+        assert isinstance(setup.system, StateMachineSystem)
         self._setup = setup
         self._steps = steps
         self._options = options = Options.of(setup.options)

@@ -26,7 +26,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.service_time import services
 from weaklink.harness.contracts.state_machine import Note
-from weaklink.harness.contracts.system import everyone
+from weaklink.harness.contracts.system import StateMachineSystem, everyone
 from weaklink.harness.drivers.sim.cluster import Clock, Endpoint, Node, Work
 from weaklink.harness.drivers.sim.journal import NodeJournal
 from weaklink.harness.drivers.sim.options import Options
@@ -48,6 +48,7 @@ class SimCluster:
         streams: RandomStreams,
         journal: NodeJournal,
     ) -> None:
+        assert isinstance(setup.system, StateMachineSystem)
         self._system = setup.system
         self._sim = sim
         self._streams = streams

@@ -11,16 +11,16 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InvariantViolated
 from weaklink.harness.contracts.state_machine import Effect, Send, SetTimer
-from weaklink.harness.contracts.system import System, plain
+from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.sim.cluster import Written
 from weaklink.harness.history.node_state import NodeId
 
 Wire = Callable[[NodeId, Iterable[Effect] | None], Iterable[Effect]]
 
 
-def wire_of(system: System) -> Wire | None:
+def wire_of(system: StateMachineSystem) -> Wire | None:
     """None for a bundled system, which keeps to the rules: it runs a sixth faster without."""
-    if type(plain(system)).__module__.startswith("weaklink."):
+    if system.is_bundled:
         return None
     encode = msgpack.Encoder().encode
     messages, records = (msgpack.Decoder(kind) for kind in (system.message, system.record))

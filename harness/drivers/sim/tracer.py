@@ -19,8 +19,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.driver import Ending, Setup, Steps
-from weaklink.harness.contracts.state_machine import Core, Effect, Send
-from weaklink.harness.contracts.system import Invariants, System, plain
+from weaklink.harness.contracts.state_machine import ClientCore, Core, Effect, Send
+from weaklink.harness.contracts.system import (
+    DelegatingSystem,
+    Invariants,
+    StateMachineSystem,
+)
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import Dump, NodeId
@@ -87,12 +91,14 @@ def retrace(
     return Trail(in_words(traced, chosen))
 
 
-class _Tracer:
+class _Tracer(DelegatingSystem):
     """Stands in for a system and its invariants. Within `spans` of time it keeps the `steps` of all
     cores, and checks the invariants after each. `suspect` is the last step that they saw."""
 
     def __init__(self, setup: Setup, steps: Steps, spans: Sequence[tuple[Nanos, Nanos]]) -> None:
-        self._system, self.unwrapped = setup.system, plain(setup.system)
+        assert isinstance(setup.system, StateMachineSystem)
+        super().__init__(setup.system)
+        self._wrap_client = setup.wrap_client
         self._invariants = setup.system.invariants()
         self._spans, self._end = spans, max(end for _, end in spans)
         self.steps: list[Traced] = []
@@ -102,18 +108,17 @@ class _Tracer:
         self._fields: dict[NodeId, Fields] = {}  # after its last step, if that was watched
         self._flying: dict[tuple[NodeId, NodeId], deque[tuple[int, int]]] = {}  # step and effect
         self._names: dict[CodeType, str] = {}
-        self.run = SimRun(replace(setup, system=cast(System, self), folder=None), steps)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._system, name)
+        traced = replace(setup, system=self, wrap_client=self._tap_client, folder=None)
+        self.run = SimRun(traced, steps)
 
     def node(self, me: NodeId, rng: Random) -> _Tap:
         """See System."""
-        return _Tap(self, me, self._system.node(me, rng))
+        return _Tap(self, me, self.inner.node(me, rng))
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> _Tap:
-        """See System."""
-        return _Tap(self, me, self._system.client(me, home, rng))
+    def _tap_client(self, client: ClientCore, name: NodeId, rng: Random) -> _Tap:
+        return _Tap(
+            self, name, self._wrap_client(client, name, rng) if self._wrap_client else client
+        )
 
     def invariants(self) -> Invariants:
         """See System."""

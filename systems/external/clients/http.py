@@ -11,7 +11,12 @@ import httpx
 from msgspec import UNSET, Struct, UnsetType
 
 from weaklink.harness.base.errors import InfrastructureError, shortened
-from weaklink.harness.contracts.external_system import Client, Place, error_text, value_of
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    error_text,
+    value_of,
+)
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.clients.outcome import REFUSALS, Refused, Unsure, granted
@@ -89,7 +94,7 @@ class ByHttp:
         calls: Mapping[str, Http | list[Http]],
         headers: Mapping[str, str] | None = None,
         follow: bool | str = False,
-        find: Callable[[str], Place | None] = lambda name: None,
+        find: Callable[[str], NodeAddress | None] = lambda name: None,
         known: Mapping[str, Any] | None = None,
     ) -> None:
         self.supports = frozenset(calls)
@@ -109,7 +114,7 @@ class ByHttp:
             except ValueError as error:
                 raise ValueError(f"client.http.{f}: {error}") from None
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client with a connection of its own."""
         return HttpClient(self, place)
 
@@ -117,7 +122,7 @@ class ByHttp:
 class HttpClient:
     """A client at one node."""
 
-    def __init__(self, way: ByHttp, place: Place) -> None:
+    def __init__(self, way: ByHttp, place: NodeAddress) -> None:
         self._way, self._place = way, place
         self._http = Connection(place, headers=way.headers)
 
@@ -160,7 +165,9 @@ class HttpClient:
                 raise Refused("bad-version")
         return {name: _read(call, way, words, answer) for name, way in call.keep.items()}
 
-    async def _ask(self, call: Http, words: Mapping[str, Any]) -> tuple[Place, httpx.Response]:
+    async def _ask(
+        self, call: Http, words: Mapping[str, Any]
+    ) -> tuple[NodeAddress, httpx.Response]:
         """Who answered, and what: a success, or that there is no value. Raises Refused, Unsure, and
         OSError."""
         place, request = self._place, call.sent(words)

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 import h11
 import httpx
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.systems.external.clients.template import written
 
 PIECE = 1 << 16  # bytes that are read at a time
@@ -33,7 +33,7 @@ class Connection:
     `limit` seconds. The machine's proxy settings are ignored, and no redirect is followed."""
 
     def __init__(
-        self, place: Place, limit: float | None = None, headers: Mapping[str, str] = {}
+        self, place: NodeAddress, limit: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
         self._base, self._limit = f"http://{place.at('client')}", limit
         self._headers, self._cookies = httpx.Headers(USUAL), httpx.Cookies()

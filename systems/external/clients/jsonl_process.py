@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.errors import InfrastructureError, shortened
-from weaklink.harness.contracts.external_system import Client, Place
+from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.drivers.live.hosts.probe import for_command
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, Unsure
@@ -37,9 +37,9 @@ class ByLines:
         self.supports = frozenset(does)
         self.reads = self.supports & READS
         self.command = command
-        self._words(Place("n1", "", {"client": 0}))
+        self._words(NodeAddress("n1", "", {"client": 0}))
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client whose program has begun to read what it is asked. Raises InfrastructureError."""
         client = LinesClient(self._words(place), place)
         try:
@@ -49,7 +49,7 @@ class ByLines:
             raise
         return client
 
-    def _words(self, place: Place) -> list[str]:
+    def _words(self, place: NodeAddress) -> list[str]:
         return arguments("client.command", self.command, words_at(place))
 
 
@@ -57,7 +57,7 @@ class LinesClient:
     """A client's process: a line of JSON in for each operation, one out. Where it ends, or says
     nothing any more, another one takes its place, and is begun at once."""
 
-    def __init__(self, command: list[str], place: Place) -> None:
+    def __init__(self, command: list[str], place: NodeAddress) -> None:
         self._command, self._place = command, place
         self._program: _Program | None = None
         self._beginning: asyncio.Task[_Program] | None = None

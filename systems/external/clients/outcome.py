@@ -17,7 +17,12 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import Client, Place, outcome_of, value_of
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    outcome_of,
+    value_of,
+)
 from weaklink.harness.history.op import OK, Op, fail, info
 
 
@@ -46,7 +51,7 @@ class Way(Protocol):
     supports: frozenset[str]
     reads: frozenset[str]
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client at a node."""
         ...
 
@@ -58,7 +63,7 @@ class Heard:
         self.supports, self.reads = way.supports, way.reads
         self._way, self._texts = way, Texts()
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client at a node."""
         return HeardClient(await self._way.open(place), self.reads, self._texts)
 
@@ -66,7 +71,7 @@ class Heard:
 class HeardClient:
     """A client that never raises, and asks one thing at a time."""
 
-    def __init__(self, client: Client, reads: frozenset[str], texts: Texts) -> None:
+    def __init__(self, client: ExternalClient, reads: frozenset[str], texts: Texts) -> None:
         self._client, self._reads, self._texts = client, reads, texts
         self._turn = asyncio.Lock()
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from weaklink.harness.base.errors import InfrastructureError, shortened
-from weaklink.harness.contracts.external_system import Client, Place, error_text
+from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, error_text
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, granted
@@ -24,7 +24,7 @@ class ByRedis:
         self,
         commands: Mapping[str, list[Any]],
         follow: bool = False,
-        find: Callable[[str], Place | None] = lambda name: None,
+        find: Callable[[str], NodeAddress | None] = lambda name: None,
         password: str = "",
         known: Mapping[str, Any] | None = None,
     ) -> None:
@@ -38,7 +38,7 @@ class ByRedis:
             except ValueError as error:
                 raise ValueError(f"client.redis.{f}: {error}") from None
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
         return RedisClient(self, place)
 
@@ -46,7 +46,7 @@ class ByRedis:
 class RedisClient:
     """A client at one node, which asks one thing at a time."""
 
-    def __init__(self, way: ByRedis, place: Place) -> None:
+    def __init__(self, way: ByRedis, place: NodeAddress) -> None:
         self._way, self._place = way, place
         self._connections: dict[NodeId, _Connection] = {}
 
@@ -70,7 +70,7 @@ class RedisClient:
         granted(op, answer)
         return ok(op, answer if op.f in READS | TAKES else op.value, node=place.name)
 
-    async def _ask(self, place: Place, words: list[bytes]) -> Any:
+    async def _ask(self, place: NodeAddress, words: list[bytes]) -> Any:
         connection = self._connections.pop(place.name, None)
         if connection is None:
             try:

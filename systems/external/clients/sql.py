@@ -15,7 +15,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Client, Library, Place
+from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op
 from weaklink.systems.external import galera, postgres, sql
 from weaklink.systems.external.clients.outcome import REFUSALS, Refused, granted
@@ -34,9 +34,11 @@ from weaklink.systems.external.clients.template import (
 CHANGES = frozenset(("update", "delete", "merge", "replace"))
 PLACES = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + WORD.pattern)  # where a word may stand
 
-Driver = tuple[Library | None, Callable[[str, Place], Awaitable[sql.Session]]]  # connects to a URL
-POSTGRES: Driver = postgres.Postgres.library, postgres.Session.connect
-MYSQL: Driver = galera.Galera.library, galera.Session.connect
+Driver = tuple[
+    ClientLibrary | None, Callable[[str, NodeAddress], Awaitable[sql.Session]]
+]  # connects to a URL
+POSTGRES: Driver = postgres.Postgres.client_settings.library, postgres.Session.connect
+MYSQL: Driver = galera.Galera.client_settings.library, galera.Session.connect
 DRIVERS = {"postgresql": POSTGRES, "postgres": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL}
 
 
@@ -87,7 +89,7 @@ class BySql:
     def __init__(
         self,
         given: Mapping[str, str | list[str]],
-        find: Callable[[str], Place | None] = lambda name: None,
+        find: Callable[[str], NodeAddress | None] = lambda name: None,
         known: Mapping[str, Any] | None = None,
     ) -> None:
         calls = {f: text if isinstance(text, list) else [text] for f, text in given.items()}
@@ -110,7 +112,7 @@ class BySql:
             except ValueError as error:
                 raise ValueError(f"client.sql.{f}: {error}") from None
 
-    async def log_in(self, place: Place) -> None:
+    async def log_in(self, place: NodeAddress) -> None:
         """Connect and leave again: a port that is open may belong to a server that still starts.
         Raises InfrastructureError."""
         try:
@@ -118,7 +120,7 @@ class BySql:
         except sql.Failed as failed:
             raise InfrastructureError(f"no login: {failed}") from failed
 
-    async def prepare(self, place: Place) -> None:
+    async def prepare(self, place: NodeAddress) -> None:
         """Run what is left of `setup`. Raises InfrastructureError."""
         while self._setup:
             try:
@@ -128,12 +130,12 @@ class BySql:
                 raise InfrastructureError(f"{failed}: {self._setup[0]}") from failed
             self._setup = self._setup[1:]
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
         place = self._find(self.node) or place
         return sql.SqlClient(place.name, self, lambda: self._session(place))
 
-    async def rows(self, place: Place, words: Mapping[str, Any]) -> list[list[Any]]:
+    async def rows(self, place: NodeAddress, words: Mapping[str, Any]) -> list[list[Any]]:
         """What the only statement returns with these words, over a new connection. Raises
         Failed."""
         ((statement,),) = self._calls.values()
@@ -141,10 +143,10 @@ class BySql:
             found = await session.run(statement.text, *statement.filled(words))
             return [[_plain(cell) for cell in row] for row in found or ()]
 
-    async def _session(self, place: Place) -> sql.Session:
+    async def _session(self, place: NodeAddress) -> sql.Session:
         return await self._connect(self.url(place), place)
 
-    def url(self, place: Place) -> str:
+    def url(self, place: NodeAddress) -> str:
         """Where a node is reached. Raises ValueError."""
         return written(self._url, words_at(place))
 

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from msgspec import UNSET
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 
 READS = frozenset(("read", "get", "elements"))  # operations that change nothing, by their names
@@ -66,7 +66,7 @@ def _word(name: str, words: Mapping[str, Any]) -> Any:
     return words[name]
 
 
-def words_at(place: Place) -> dict[str, Any]:
+def words_at(place: NodeAddress) -> dict[str, Any]:
     """What templates may name of where a node is."""
     return {"node": place.name, "address": place.address, **place.ports}
 

@@ -11,7 +11,12 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import shortened
-from weaklink.harness.contracts.external_system import Client, Place, error_text, value_of
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    error_text,
+    value_of,
+)
 from weaklink.harness.history.op import Op, info, ok
 from weaklink.systems.external.clients.outcome import REFUSALS, Refused, Unsure, granted
 from weaklink.systems.external.clients.template import (
@@ -74,7 +79,7 @@ class ByText:
             except ValueError as error:
                 raise ValueError(f"client.text.{f}: {error}") from None
 
-    async def open(self, place: Place) -> Client:
+    async def open(self, place: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
         return TextClient(self, place)
 
@@ -82,7 +87,7 @@ class ByText:
 class TextClient:
     """A client at one node, which asks one thing at a time."""
 
-    def __init__(self, way: ByText, place: Place) -> None:
+    def __init__(self, way: ByText, place: NodeAddress) -> None:
         self._way, self._place = way, place
         self._writer: asyncio.StreamWriter | None = None
 

@@ -13,7 +13,7 @@ from weaklink.harness.base.hash_seed import UNFIXED
 
 PROTOCOL = """
 from msgspec import Struct
-from weaklink import SECOND, Ask, Core, Script, Send, Sleep, System, info, ok
+from weaklink import SECOND, Ask, Core, Script, Send, Sleep, StateMachineSystem, info, ok
 
 class Value(Struct, frozen=True, tag=True):
     id: int
@@ -34,7 +34,7 @@ def ask(op, now):
     reply = yield Ask("n1", Value(op.index, op.value), SECOND)
     return ok(op, reply.message.value, node="n1") if reply else info(op, "timeout")
 
-class Sets(System):
+class Sets(StateMachineSystem):
     name, supports, message = "sets", frozenset({"read", "write"}), Value
 
     def node(self, me, rng):

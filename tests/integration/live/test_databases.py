@@ -23,11 +23,12 @@ from weaklink.harness.contracts.external_system import (
     Asked,
     Begun,
     Caller,
-    Database,
+    ClientLibrary,
+    ClientSettings,
     Dropped,
-    Library,
-    Needed,
-    Place,
+    ExternalSystem,
+    HostRequirement,
+    NodeAddress,
     Told,
 )
 from weaklink.harness.contracts.state_machine import CancelTimer, Complete, Observe, Send, SetTimer
@@ -159,12 +160,12 @@ def test_convergence_is_left_out_where_no_node_can_say_what_it_holds(
 @pytest.mark.parametrize(
     ("needed", "cure"),
     [
-        (Needed("no-such-program", "its-package"), "apt-get install its-package"),
-        (Needed("no-such-program", pypi="its-package"), r"\S+ -m pip install its-package"),
+        (HostRequirement("no-such-program", "its-package"), "apt-get install its-package"),
+        (HostRequirement("no-such-program", pypi="its-package"), r"\S+ -m pip install its-package"),
     ],
 )
 def test_missing_program_is_named_with_its_package(
-    needed: Needed,
+    needed: HostRequirement,
     cure: str,
     tiny: Plan,
     tmp_path: Path,
@@ -181,7 +182,7 @@ def test_missing_program_is_named_with_its_package(
 def test_missing_library_is_named_with_what_installs_it(
     tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with_database(monkeypatch, library=Library("no_such_library", "no-such-package"))
+    with_database(monkeypatch, library=ClientLibrary("no_such_library", "no-such-package"))
     with pytest.raises(
         InfrastructureError, match=r"no_such_library: \S+ -m pip install no-such-package"
     ):
@@ -269,7 +270,7 @@ def test_database_that_leaves_something_out_is_a_mistake_that_names_it(
     monkeypatch.delattr(module.Tiny, "supports")
     missing = "system 'tiny:Tiny': Tiny has no supports"
     assert build.validate(tiny, to_run=True) == [("system", missing)]
-    module.Without = type("Without", (Database,), {"name": "without"})
+    module.Without = type("Without", (ExternalSystem,), {"name": "without"})
     plan = changed(tiny, system=Named("tiny:Without"))
     (mistake,) = build.validate(plan, to_run=True)
     assert mistake[0] == "system" and "launch" in mistake[1] and "open_client" in mistake[1]
@@ -281,7 +282,7 @@ def test_options_of_a_database_are_read_as_any() -> None:
 
 
 def test_old_nats_server_is_told_nothing_that_it_does_not_know() -> None:
-    me = Place("n1", "127.0.0.1", Nats.ports)
+    me = NodeAddress("n1", "127.0.0.1", Nats.node_settings.ports)
 
     def told(**options: str) -> bool:
         files = Nats(1, **options).launch(me, {"n1": me}, "").files
@@ -323,7 +324,7 @@ def test_operation_out_of_time_is_dropped_and_a_write_is_unknown(f: str, ends: A
 
 def test_time_of_an_operation_begins_once_its_client_has_begun() -> None:
     database = Etcd()
-    database.slow_clients = True
+    database.client_settings = ClientSettings(slow_start=True)
     core, op = Caller("n1", database), invoke("read", key=1)
     assert list(core.invoke(op, 0))[1] == SetTimer("limit", 32 * SECOND)
     assert list(core.receive("n1", Begun(1), 9 * SECOND)) == [SetTimer("limit", 2 * SECOND)]

@@ -6,18 +6,25 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
-from weaklink.harness.contracts.external_system import Answered, Asked, Begun, Dropped, Place
+from weaklink.harness.contracts.external_system import (
+    Answered,
+    Asked,
+    Begun,
+    ClientSettings,
+    Dropped,
+    NodeAddress,
+)
 from weaklink.harness.drivers.live.client import Gateway
 from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.systems.external.etcd import Etcd
 
-PLACES = {"n1": Place("n1", "127.0.0.1", {"client": 1})}
+PLACES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}
 
 
 class Slow(Etcd):
     """Clients that answer reads with their number, and writes never."""
 
-    slow_clients = True
+    client_settings = ClientSettings(slow_start=True)
     opened = 0
 
     async def open_client(self, *_: Any, **__: Any) -> Any:

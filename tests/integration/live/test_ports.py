@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.faketime import sharing
 from weaklink.harness.drivers.live.ports import Reserved, listening, taken
 
@@ -55,7 +55,7 @@ def listener(port: int, uid: int, share: int, environment: dict[str, str]) -> It
 
 @pytest.fixture
 def reserved(ports: list[int]) -> Iterator[Reserved]:
-    found = Reserved(Place("n1", "127.0.0.1", {"client": ports[0], "late": ports[1]}))
+    found = Reserved(NodeAddress("n1", "127.0.0.1", {"client": ports[0], "late": ports[1]}))
     yield found
     found.close()
 

@@ -19,7 +19,7 @@ from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Cut, Kill, Mend, Start
 from weaklink.harness.drivers.live import infrastructure
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -289,7 +289,7 @@ def test_files_are_found_in_what_a_shell_is_given_too(
     monkeypatch.chdir(ROOT)
     words = ["sh", "-c", "exec python3 docs/examples/kvd.py --port {client} no/file ./{node}"]
     made = Program(1, command=words, client=WAITING["client"])
-    me = Place("n1", "h", {"client": 1})
+    me = NodeAddress("n1", "h", {"client": 1})
     launch = made.launch(me, {"n1": me}, "/f")
     assert launch.argv[2] == f"exec python3 {ROOT}/docs/examples/kvd.py --port 1 no/file ./n1"
 

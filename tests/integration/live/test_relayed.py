@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Mend, Shape
 from weaklink.harness.drivers.live import infrastructure
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -34,7 +34,7 @@ async def relayed(took: Took, *, by_name: bool = True) -> AsyncIterator[Relayed]
     async with asyncio.timeout(30), await asyncio.start_server(took, HERE, 0) as server:
         fabric = Relayed("0", HERE)
         ports = {"client": server.sockets[0].getsockname()[1]}
-        places = {name: Place(name, HERE, ports) for name in ("n1", "n2")}
+        places = {name: NodeAddress(name, HERE, ports) for name in ("n1", "n2")}
         fabric.known = fabric.lay(places, lambda connection: "n2", by_name=by_name)  # type: ignore[attr-defined]
         fabric.begin("n1", for_clients=True)
         fabric.begin("n1", for_clients=False)
@@ -233,7 +233,7 @@ def test_whose_a_connection_is_takes_no_look_at_all_sockets_of_the_machine(
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux keeps the first packet")
 def test_first_packet_of_a_connection_tells_which_node_it_is_from() -> None:
-    places = {node: Place(node, HERE, {}) for node in ("n1", "n2", "n3")}
+    places = {node: NodeAddress(node, HERE, {}) for node in ("n1", "n2", "n3")}
     with (
         peer_identity.bound((HERE, 0)) as listener,
         socket.socket() as marked,
@@ -263,4 +263,4 @@ def test_nodes_go_by_their_addresses_only_if_they_are_told_them(
 ) -> None:
     asked = {"http": {"read": {"get": "/"}}}
     program = Program(command=["true", "{client}", told], member=member, client=asked)
-    assert program.by_name is by_name
+    assert program.capabilities.supports_peer_aliases is by_name

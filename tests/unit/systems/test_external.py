@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import invoke
 from weaklink.systems import DATABASES
 from weaklink.systems.external.nats import NatsClient
@@ -64,7 +64,7 @@ def test_message_that_nats_does_not_acknowledge_may_be_there(
 
     stream = SimpleNamespace(publish=refuse, stream_info=refuse)
     connection = SimpleNamespace(is_connected=True, jetstream=lambda timeout: stream)
-    client = NatsClient(Place("n1", "127.0.0.1", {"client": 1}), connection, 1.0)
+    client = NatsClient(NodeAddress("n1", "127.0.0.1", {"client": 1}), connection, 1.0)
     done = [asyncio.run(client.invoke(invoke(f, 1, key=1))) for f in ("add", "elements")]
     assert [op.type for op in done] == [add, elements]
 

@@ -19,7 +19,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live.hosts.probe import modules
 from weaklink.harness.history.op import invoke
@@ -80,8 +80,10 @@ def test_a_mistake_is_named_with_its_place(options: Any, wrong: str) -> None:
 def test_a_node_gets_its_words_and_the_addresses_at_which_others_are_reached() -> None:
     command = ["kvd", "--id={number}", "{address}:{client}", "{public_client}", "{peers}", "{data}"]
     made = Program(2, command=command, client=READ, files={"a": "{members}"})
-    places = {name: Place(name, "h", {"client": port}) for name, port in (("n1", 11), ("n2", 12))}
-    launch = made.launch(Place("n1", "h", {"client": 1}), places, "/f")
+    places = {
+        name: NodeAddress(name, "h", {"client": port}) for name, port in (("n1", 11), ("n2", 12))
+    }
+    launch = made.launch(NodeAddress("n1", "h", {"client": 1}), places, "/f")
     assert launch.argv == ("kvd", "--id=1", "h:1", "11", "n2=h:12", "/f/data")
     assert launch.files == {"a": "n1=h:11,n2=h:12"}
 
@@ -100,7 +102,7 @@ def done(spec: Asking, answer: bytes, f: str = "read", value: Any = None) -> Any
     async def ask() -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            client = await asking(spec).open(Place("n1", "127.0.0.1", {"client": port}))
+            client = await asking(spec).open(NodeAddress("n1", "127.0.0.1", {"client": port}))
             op = await client.invoke(invoke(f, value, process=0, key=3))
             await client.close()
             return op.type, op.value if op.type == "ok" else op.error
@@ -165,7 +167,7 @@ def test_a_file_that_is_here_is_found_from_the_folders_of_nodes(
     options = ["--config=my.conf", "--config=own.conf", "bin/run"]
     command = ["python3", "store.py", "./store.py", "own.conf", "{client}", *options]
     made = Program(1, command=command, client=READ, files={"own.conf": ""})
-    place = Place("n1", "h", {"client": 1})
+    place = NodeAddress("n1", "h", {"client": 1})
     store = str(tmp_path / "store.py")
     assert made.launch(place, {"n1": place}, "").argv == (
         "python3",
@@ -183,7 +185,7 @@ def test_every_command_may_have_whole_numbers() -> None:
     some = ["x", "{client}", 1]
     others = dict.fromkeys(("command", "join", "after", "backup", "restore"), some)
     made = Program(1, client={"command": some, "does": ["read"]}, **others)  # type: ignore[arg-type]
-    place = Place("n1", "h", {"client": 7})
+    place = NodeAddress("n1", "h", {"client": 7})
     assert made.launch(place, {"n1": place}, "").argv == ("x", "7", "1")
     assert made.backup(place, {"n1": place}, "", "") == ["x", "7", "1"]
     with pytest.raises(ValueError, match=r"command\[1\]: Expected `int \| str`, got `float`"):
@@ -199,7 +201,7 @@ def test_peers_may_be_arguments_of_their_own_and_a_list_of_json() -> None:
         member="{address}:{client}",
         separator=" ",
     )
-    places = {f"n{i}": Place(f"n{i}", "h", {"client": i}) for i in (1, 2, 3)}
+    places = {f"n{i}": NodeAddress(f"n{i}", "h", {"client": i}) for i in (1, 2, 3)}
     launch = made.launch(places["n1"], places, "/f")
     assert launch.argv == ("x", "1", "--join=h:2", "--join=h:3", "h:2 h:3")
     assert launch.files == {"n1.json": '{"peers": ["h:2", "h:3"], "{node}": {2}}'}
@@ -241,7 +243,7 @@ def test_a_connection_that_is_closed_at_once_leaves_a_write_open(
 def test_a_key_in_base64_is_a_key() -> None:
     read = {"post": "/v3/kv/range", "json": {"key": "{key:base64}"}}
     program = Program(command=["x", "{client}"], client={"http": {"read": read}})
-    assert not program.keyless
+    assert not program.client_settings.keyless_operations
 
 
 def test_a_program_is_called_by_its_own_name_though_a_shell_starts_it() -> None:
@@ -281,7 +283,7 @@ def rest(path: str, method: str, wrap: Callable[[Any], str], *, by_query: bool =
     async def ask() -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            found = await protocol_detection.guess(Place("n1", "127.0.0.1", {"client": port}))
+            found = await protocol_detection.guess(NodeAddress("n1", "127.0.0.1", {"client": port}))
             await asyncio.gather(*served)
             return found and found.options["client"]
 
@@ -320,7 +322,7 @@ def test_a_client_of_lines_may_end_and_be_replaced() -> None:
     way = asking(Asking(command=[sys.executable, "-c", code], does=["read", "write"]))
 
     async def ask() -> list[Any]:
-        client = await way.open(Place("n1", "127.0.0.1", {"client": 1}))
+        client = await way.open(NodeAddress("n1", "127.0.0.1", {"client": 1}))
         ops = [await client.invoke(invoke(f, 1, process=0, key=3)) for f in ("write", "read")]
         await client.close()
         return [(op.type, op.value) for op in ops]
@@ -333,7 +335,7 @@ def lines(code: str, *words: str) -> Any:
     return asking(Asking(command=[sys.executable, "-c", code, *words], does=["read", "write"]))
 
 
-AT = Place("n1", "127.0.0.1", {"client": 1})
+AT = NodeAddress("n1", "127.0.0.1", {"client": 1})
 
 
 def test_a_client_is_open_once_its_program_reads(tmp_path: Path) -> None:
@@ -429,7 +431,7 @@ def test_a_node_says_its_role_or_who_leads(names: Any, says: str, role: str) -> 
             writer.close()
 
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-            me = Place("n1", "127.0.0.1", {"client": server.sockets[0].getsockname()[1]})
+            me = NodeAddress("n1", "127.0.0.1", {"client": server.sockets[0].getsockname()[1]})
             asks = {"get": "/", "name": "who", "epoch": "term", "names": names}
             made = Program(1, command=["x", "{client}"], client=READ, role=asks)
             made.launch(me, {"n1": me}, "")

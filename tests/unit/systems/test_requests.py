@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.program import Program
@@ -63,7 +63,9 @@ class Store:
                 for node in ("n1", "n2")
             }
             self.ports = {n: server.sockets[0].getsockname()[1] for n, server in servers.items()}
-            places = {n: Place(n, "127.0.0.1", {"client": port}) for n, port in self.ports.items()}
+            places = {
+                n: NodeAddress(n, "127.0.0.1", {"client": port}) for n, port in self.ports.items()
+            }
             program = Program(2, command=["x", "{client}"], client=client)
             program.launch(places["n1"], places, "")
             opened = await program.open_client("c0", "n1", places, lambda op: None, pinned=False)
@@ -160,7 +162,7 @@ def test_request_that_was_never_sent_is_told_from_one_without_an_answer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def ask(url: str) -> None:
-        async with Connection(Place("n1", "127.0.0.1", {"client": 80}), limit=0.05) as http:
+        async with Connection(NodeAddress("n1", "127.0.0.1", {"client": 80}), limit=0.05) as http:
             await http.request("GET", url)
 
     with pytest.raises(httpx.UnsupportedProtocol, match="not plain HTTP"):

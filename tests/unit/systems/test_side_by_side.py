@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.fuzz import drawn
 from weaklink.harness.runner.build import load_plan, system_of
 from weaklink.systems.external.services import Services
@@ -45,7 +45,7 @@ def test_nodes_are_called_after_their_service_and_clients_come_to_who_speaks_htt
 
 def test_services_start_after_those_that_they_depend_on() -> None:
     built = Services(services=SHOP)
-    assert built.stages() == [
+    assert built.startup_stages() == [
         ["db1", "queue1"],
         ["tables"],
         ["api1", "api2"],
@@ -55,7 +55,7 @@ def test_services_start_after_those_that_they_depend_on() -> None:
 
 def test_operation_that_is_called_read_changes_nothing_however_it_is_asked() -> None:
     asks = {"operations": {"read": {"post": "/search"}, "order": {"post": "/orders"}}}
-    assert system_of(load_plan(shop(workload=asks))).reads == {"read"}
+    assert system_of(load_plan(shop(workload=asks))).client_settings.read_operations == {"read"}
 
 
 def test_each_is_told_where_the_others_are() -> None:
@@ -63,7 +63,7 @@ def test_each_is_told_where_the_others_are() -> None:
     everyone = [*built.nodes, *built.managers]
     listens = {node: {"client": 7000 + i} for i, node in enumerate(everyone)}
     places = {
-        node: Place(node, "127.0.0.1", {} if "worker" in node else ports)
+        node: NodeAddress(node, "127.0.0.1", {} if "worker" in node else ports)
         for node, ports in listens.items()
     }
     launch = built.launch(places["api1"], places, "/x")

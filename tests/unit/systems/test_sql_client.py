@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.clients.sql import DRIVERS, POSTGRES, BySql
 from weaklink.systems.external.program import Program
@@ -58,7 +58,7 @@ def done(op: Op, connection: Connection) -> Any:
     return came.type, came.value if came.type == "ok" else came.error
 
 
-AT = Place("n1", "127.0.0.1", {"client": 1})
+AT = NodeAddress("n1", "127.0.0.1", {"client": 1})
 READ, WRITE, TAKE = invoke("read", key=3), invoke("write", 7, key=3), invoke("dequeue", key=1)
 CAS, LOCK = invoke("cas", (7, 8), key=3), invoke("acquire", key=3)
 TRANSFER = invoke("transfer", {"from": 1, "to": 2, "amount": 5})
@@ -106,7 +106,7 @@ def test_a_mistake_is_named_with_its_place(statements: Any, wrong: str) -> None:
 def test_a_node_is_ready_once_a_login_works(monkeypatch: pytest.MonkeyPatch) -> None:
     starting = [Failed(OSError("the database system is starting up"), None)]
 
-    async def connect(url: str, place: Place) -> Connection:
+    async def connect(url: str, place: NodeAddress) -> Connection:
         if starting:
             raise starting.pop()
         return Connection()
@@ -122,12 +122,12 @@ def test_a_node_is_ready_once_a_login_works(monkeypatch: pytest.MonkeyPatch) -> 
 def test_all_clients_can_go_to_one_node(monkeypatch: pytest.MonkeyPatch) -> None:
     urls = []
 
-    async def connect(url: str, place: Place) -> Connection:
+    async def connect(url: str, place: NodeAddress) -> Connection:
         urls.append(url)
         return Connection([[5]])
 
     monkeypatch.setitem(DRIVERS, "postgresql", (POSTGRES[0], connect))
-    places = {name: Place(name, name, {"client": 1}) for name in ("n1", "n2")}
+    places = {name: NodeAddress(name, name, {"client": 1}) for name in ("n1", "n2")}
     way = BySql({**URL, "node": "n1", "read": "select 1"}, places.get)
 
     async def ask() -> Op:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.client_config import Asking, asking
 from weaklink.systems.external.clients.text_protocol import Text
@@ -45,7 +45,7 @@ def done(calls: Any, op: Op, answers: Mapping[str, str]) -> Any:
     async def ask() -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            place = Place("n1", "127.0.0.1", {"client": port})
+            place = NodeAddress("n1", "127.0.0.1", {"client": port})
             client = await asking(Asking(text=calls)).open(place)
             came = await client.invoke(op)
             await client.close()

@@ -17,7 +17,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.network.connections import Place as Address
 
 Ways = Mapping[int, Address]  # where a port of 127.0.0.1 leads that is another node's
@@ -77,7 +77,7 @@ def led(ways: Ways) -> str:
     return f"flush map ip {TABLE} ways\n{add}"
 
 
-def missed(listed: bytes, known: Iterable[Place], machine: Collection[int]) -> list[str]:
+def missed(listed: bytes, known: Iterable[NodeAddress], machine: Collection[int]) -> list[str]:
     """What was looked for in a network that has only the `known` places, from what LISTING says; of
     127.0.0.1 only what `machine` has, the ports at which somebody listens outside of it."""
     places = list(known)

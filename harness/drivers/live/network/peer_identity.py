@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.external_system import Places
+from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.drivers.live.network.connections import Place as Address
 from weaklink.harness.drivers.live.ports import rows, sockets
 from weaklink.harness.history.node_state import NodeId
@@ -54,7 +54,7 @@ def _mark(mark: int) -> Sign:
     return Sign(0, 0xFC0000, mark << 16)
 
 
-def signs(places: Places) -> dict[NodeId, Sign]:
+def signs(places: NodeAddresses) -> dict[NodeId, Sign]:
     """The signs of these nodes; none for those for whom no mark is left."""
     addresses = {node: socket.inet_aton(place.address) for node, place in places.items()}
     if len(set(addresses.values())) == len(places) > 1:
@@ -62,7 +62,7 @@ def signs(places: Places) -> dict[NodeId, Sign]:
     return {node: _mark(mark) for node, mark in zip(places, MARKS, strict=False)}
 
 
-def marked(node: NodeId, places: Places) -> dict[str, str]:
+def marked(node: NodeId, places: NodeAddresses) -> dict[str, str]:
     """What a node has to find in its environment, beside the library, to leave its mark."""
     return {VARIABLE: str(dict(zip(places, MARKS, strict=False)).get(node, 0))}
 

@@ -24,7 +24,7 @@ from random import Random
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_CURE
-from weaklink.harness.contracts.external_system import Place, Places
+from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import Place as Address
@@ -111,14 +111,14 @@ class Relayed(Fabric):
         self._passed = 0
 
     def lay(
-        self, places: Places, whose: Callable[[socket.socket], NodeId], *, by_name: bool
-    ) -> dict[NodeId, Places]:
+        self, places: NodeAddresses, whose: Callable[[socket.socket], NodeId], *, by_name: bool
+    ) -> dict[NodeId, NodeAddresses]:
         """Make the relays; the places of all nodes, as each of them and the clients are to know
         them. `by_name`: nodes know one another by more than their addresses. `whose` says which
         node has made a connection without a sign, "" where it does not know."""
         self._signs = peer_identity.signs(places)
 
-        def before(to: Place, *sources: NodeId) -> Place:
+        def before(to: NodeAddress, *sources: NodeId) -> NodeAddress:
             """A place of relays before this one's ports."""
             ports = {}
             for name, port in to.ports.items():
@@ -130,10 +130,10 @@ class Relayed(Fabric):
                 relay = Relay(to.name, sources, self._address, took)
                 self._relays.append(relay)
                 ports[name] = relay.port
-            return Place(to.name, self._address, ports)
+            return NodeAddress(to.name, self._address, ports)
 
         shared = {to: before(at, *(me for me in places if me != to)) for to, at in places.items()}
-        known: dict[NodeId, Places] = {
+        known: dict[NodeId, NodeAddresses] = {
             me: {
                 to: before(at, me) if by_name and me != to else shared[to]
                 for to, at in places.items()

@@ -16,10 +16,9 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.cli.commands.run import run
-from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.driver import Setup, SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Mend
 from weaklink.harness.contracts.service_time import Costs
-from weaklink.harness.contracts.system import plain
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.plan.schema import Named, Plan
@@ -187,9 +186,16 @@ def test_administrator_gets_the_client_without_the_workloads_own() -> None:
 
     bare = Toy(3)
     load = Workload("recipe", frozenset(), None, None, {}, wrap=wrap)
-    made = build.wrapped(bare, load)
-    assert plain(made) is bare and plain(bare) is bare
-    assert made.client("c0", "n1", stream(1, "c0"))[0] == "mine"  # type: ignore[index]
+    setup = Setup(
+        SystemSpec("toy", 3),
+        bare,
+        build.no_nemesis(),
+        0,
+        1,
+        wrap_client=build.client_wrapper(bare, load),
+    )
+    assert setup.create_client("c0", "n1", stream(1, "c0"))[0] == "mine"  # type: ignore[index]
+    assert not isinstance(setup.system.client("admin1", "n1", stream(1, "c0")), tuple)
 
 
 def test_an_expectation_of_a_check_that_is_not_made_is_a_mistake() -> None:

@@ -13,7 +13,7 @@ from weaklink.harness.base.plugins import own
 from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.cli.summary import reasons
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.external_system import Place
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.assertions import Assertion, assertion_in
@@ -185,7 +185,9 @@ def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_p
     file.write_text(SERVICES)
     file.write_text(dump_plan(build.load_plan(file)))  # as a run keeps it
     rules = build.test(build.load_plan(file, ["driver=live"])).logs
-    known = build.system_of(build.load_plan(file)).part("db1").never_logs  # type: ignore[attr-defined]
+    known = (
+        build.system_of(build.load_plan(file)).service_of("db1").node_settings.fatal_log_patterns
+    )  # type: ignore[attr-defined]
     more = {
         "api1": ("api",),
         "api2": ("api",),
@@ -258,7 +260,7 @@ def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
     name: str, tmp_path: Path
 ) -> None:
     assert LINES.keys() == DATABASES.keys() - {"program", "services"}
-    known = Logs(own(DATABASES[name]).never_logs)
+    known = Logs(own(DATABASES[name]).node_settings.fatal_log_patterns)
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "node.log").write_text("\n".join(LINES[name]))
     found = [(op.value["number"], op.value["count"]) for op in logged(tmp_path, "n1", known)]
@@ -268,5 +270,5 @@ def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
 def test_each_service_has_a_leader_of_its_own() -> None:
     services = {"a": "postgres", "b": "postgres"}
     system = build.system(SystemSpec("services", 2, {"services": services}))
-    roles = [asyncio.run(system.role(Place(node, "", {}))) for node in ("a1", "b1")]  # type: ignore[attr-defined]
+    roles = [asyncio.run(system.role(NodeAddress(node, "", {}))) for node in ("a1", "b1")]  # type: ignore[attr-defined]
     assert roles == [Role("leader", 1, 0), Role("leader", 1, 1)]

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
-from weaklink import SECOND, Persist, Send, SetTimer, System, dump_of
+from weaklink import SECOND, Persist, Send, SetTimer, StateMachineSystem, dump_of
 from weaklink.harness.base.errors import InvariantViolated
 from weaklink.harness.drivers.sim.serialization import wire_of
 from weaklink.systems.toy import Toy
@@ -17,10 +17,11 @@ class Said(Struct, frozen=True):
     words: list[int]
 
 
-class Talk(System):
+class Talk(StateMachineSystem):
     name = "talk"
     supports = frozenset({"read"})
     message = record = Said
+    node = client = None  # Only the serialization is tested.
 
 
 def test_what_is_changed_after_it_was_sent_stays_as_it_was() -> None:
