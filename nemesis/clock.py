@@ -7,13 +7,13 @@ faults are for what a system believes of its clock: leases, sessions, anything t
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from random import Random
-from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from weaklink.harness.base.durations import MS, Nanos, show
+from weaklink.harness.base.options import Duration, OptionCode, OptionError, Period, SignedDuration
 from weaklink.harness.contracts.nemesis import (
     CLOCK,
     Action,
@@ -24,9 +24,9 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import target
 from weaklink.nemesis.base import Holding
+from weaklink.nemesis.options import Fault, TargetedOptions
 
 LEAST, MOST = 2, 18  # a jump that no option names is of 2^2 to 2^18 ms, as Jepsen's are
 
@@ -95,19 +95,43 @@ def _signed(by: Nanos) -> str:
     return f"{'-' if by < 0 else '+'}{show(abs(by))}"
 
 
-def jump_of(options: Mapping[str, Any]) -> Jump:
-    """The options `by` (a duration, or one with a minus before it) and `jitter`; raises
-    ValueError."""
-    if "by" not in options:
-        if "jitter" in options:
-            raise ValueError("jitter: it goes with `by`, how far the clock jumps")
-        return Jump()
-    jitter = option_parsers.time(options, "jitter") if "jitter" in options else 0
-    return Jump(option_parsers.signed_time(options, "by"), jitter)
+class BumpClockOptions(TargetedOptions):
+    """Make wall clocks jump, and reset them when the fault ends.
+
+    Attributes:
+        delta: The size of the jump. A negative value such as `-2s` sets clocks back. By default
+            each jump is random, up to 262 s in either direction, as in Jepsen.
+        jitter: The maximum random deviation from `delta`.
+    """
+
+    delta: SignedDuration | UnsetType = UNSET
+    jitter: Duration | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.jitter is not UNSET and self.delta is UNSET:
+            raise OptionError(
+                ("jitter",), "requires `delta`, the size of the jump", OptionCode.MISSING_KEY
+            )
 
 
-def strobe_of(options: Mapping[str, Any]) -> Strobe:
-    """The options `delta` (200 ms) and `period` (10 ms); raises ValueError."""
-    delta = option_parsers.signed_time(options, "delta") if "delta" in options else 200 * MS
-    period = option_parsers.felt_time(options, "period") if "period" in options else 10 * MS
-    return Strobe(delta, period)
+def bump_clock_fault(options: BumpClockOptions) -> Fault:
+    return Fault(
+        Clocks(Jump(options.delta or None, options.jitter or 0)), "bump-clock", "reset-clock"
+    )
+
+
+class StrobeClockOptions(TargetedOptions):
+    """Make wall clocks jump back and forth.
+
+    Attributes:
+        delta: The size of each jump.
+        period: The time between two jumps.
+    """
+
+    delta: SignedDuration = 200 * MS
+    period: Period = 10 * MS
+
+
+def strobe_clock_fault(options: StrobeClockOptions) -> Fault:
+    return Fault(Clocks(Strobe(options.delta, options.period)), "strobe-clock", "reset-clock")

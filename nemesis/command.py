@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from random import Random
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import PositiveDuration
 from weaklink.harness.contracts.nemesis import Action, Finish, Outcome, Run, View, ended
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion
+from weaklink.nemesis.options import Fault, FaultOptions
 
 
 class Command:
@@ -46,3 +50,20 @@ class Command:
         return completion.started(
             op, "run", outcomes, targets=(), shape=shape, why="it runs already"
         )
+
+
+class ExecOptions(FaultOptions):
+    """Run a command, such as a migration, while the workload continues.
+
+    Attributes:
+        command: The program and its arguments. It must exit with status 0. `{n1}` expands to the
+            URL of a node, and `{api}` to that of a service.
+        timeout: The time limit of the command.
+    """
+
+    command: Annotated[list[str | int], Meta(min_length=1)]
+    timeout: PositiveDuration = 60 * SECOND
+
+
+def exec_fault(options: ExecOptions) -> Fault:
+    return Fault(Command(tuple(map(str, options.command)), options.timeout), "run", "ran")

@@ -8,10 +8,14 @@ What undoes it follows from what was done.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from inspect import signature
 from random import Random
+from typing import Any
 
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.nemesis import (
     FULL,
     OWN_FAULT,
@@ -34,8 +38,11 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     View,
 )
+from weaklink.harness.faults.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion
+from weaklink.nemesis.options import Fault
+from weaklink.nemesis.package import Package, schedule_fault
 
 Strike = Callable[[View, Random], Iterable[Action]]
 
@@ -92,3 +99,31 @@ def _nodes(action: Action) -> Sequence[str]:
     if isinstance(action, Cut | Shape):
         return [end for link in action.links for end in link]
     return [action.node] if hasattr(action, "node") else []
+
+
+def build_custom_package(
+    act: Callable[..., Iterable[Action]],
+    entry: Mapping[str, Any],
+    rng: Random,
+    interval: Nanos,
+    name: str,
+) -> Package:
+    """Build and schedule a user-defined fault. See `package.build_package` for the arguments.
+
+    The parameters of `act` after `view` and `rng` are the fault's own options. If it has a
+    parameter `options` that is annotated with an Options struct, it receives that instead.
+
+    Raises:
+        OptionErrors: If options are invalid.
+        OptionError: If the schedule is incomplete.
+    """
+    if declared := options_type(act):
+        own = {key: value for key, value in entry.items() if key not in SCHEDULE_KEYS}
+        arguments = {"options": convert_options(declared, own)}
+    else:
+        parameters = list(signature(act).parameters)[2:]
+        own = arguments = {key: value for key, value in entry.items() if key in parameters}
+    rest = {key: value for key, value in entry.items() if key in SCHEDULE_KEYS or key not in own}
+    schedule = convert_options(ScheduleOptions, rest)
+    nemesis = Own(partial(act, **arguments), name, getattr(act, "needs", frozenset()))
+    return schedule_fault(Fault(nemesis, BEGIN, END), schedule, "", rng, interval, name)

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from random import Random
 
-from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.base.durations import MS, Nanos, show
+from weaklink.harness.base.options import Period
 from weaklink.harness.contracts.nemesis import (
     FULL,
     SLOW,
@@ -31,6 +32,7 @@ from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
 from weaklink.nemesis.base import Holding, nodes_in
 from weaklink.nemesis.membership import TRIES, Acting, KillAndWipe
+from weaklink.nemesis.options import Fault, TargetedOptions
 from weaklink.nemesis.process import Process
 
 MEND = "mend-disk"
@@ -168,3 +170,58 @@ class Corruption:
         return completion.started(
             op, "disk", corrupted, targets=damaged, shape=shape, why=self._kills.why, proof=proof
         )  # fmt: skip
+
+
+class SlowDiskOptions(TargetedOptions):
+    """Delay every sync to disk.
+
+    Attributes:
+        delay: The additional time that each sync takes.
+    """
+
+    delay: Period = 20 * MS
+
+
+def slow_disk_fault(options: SlowDiskOptions) -> Fault:
+    return Fault(slow(options.delay), "slow-disk", MEND)
+
+
+class FillDiskOptions(TargetedOptions):
+    """Fill disks. A node that crashes on a write is restarted when the fault ends."""
+
+
+def fill_disk_fault(options: FillDiskOptions) -> Fault:
+    return Fault(fill(), "fill-disk", MEND)
+
+
+class LoseUnsyncedOptions(TargetedOptions):
+    """Kill nodes and discard their unsynced writes, as a power failure does."""
+
+
+def lose_unsynced_fault(options: LoseUnsyncedOptions) -> Fault:
+    return Fault(lose(), "lose-unsynced", MEND)
+
+
+class TornWriteOptions(TargetedOptions):
+    """Kill nodes and keep a torn prefix of their unsynced writes."""
+
+
+def torn_write_fault(options: TornWriteOptions) -> Fault:
+    return Fault(tear(), "torn-write", MEND)
+
+
+class CorruptOptions(TargetedOptions):
+    """Kill nodes and corrupt a stored record, then restart them with empty disks.
+
+    Attributes:
+        silent_wipe: Wipe a node's disk without removing the node from the cluster first.
+        last: Corrupt the last record, which a node cannot distinguish from a torn write. The
+            node then restarts with its disk.
+    """
+
+    silent_wipe: bool = False
+    last: bool = False
+
+
+def corrupt_fault(options: CorruptOptions) -> Fault:
+    return Fault(Corruption(announced=not options.silent_wipe, last=options.last), "corrupt", MEND)

@@ -5,6 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from random import Random
+from typing import Annotated
+
+from msgspec import Meta
 
 from weaklink.harness.contracts.nemesis import (
     Action,
@@ -19,6 +22,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
 from weaklink.nemesis import completion, target
+from weaklink.nemesis.options import Fault, FaultOptions, TargetedOptions
 from weaklink.nemesis.process import Process, kill
 
 REMOVE, ADD = "remove-node", "add-node"
@@ -265,3 +269,51 @@ class Move:
 
 def _administer(f: str, drawn: Sequence[int]) -> Administer:
     return Administer(invoke(f, list(drawn), process=NEMESIS))
+
+
+class KillOptions(TargetedOptions):
+    """Kill nodes with SIGKILL, and restart them when the fault ends.
+
+    Attributes:
+        wipe: Restart with an empty disk. The node is removed from the cluster before the wipe,
+            and added again afterwards.
+        silent_wipe: With `wipe`, do not remove the node from the cluster or add it again.
+    """
+
+    wipe: bool = False
+    silent_wipe: bool = False
+
+
+def kill_fault(options: KillOptions) -> Fault:
+    nemesis = KillAndWipe(announced=not options.silent_wipe) if options.wipe else kill()
+    return Fault(nemesis, "kill", "start")
+
+
+class MembershipOptions(TargetedOptions):
+    """Remove members from the cluster, and add them again when the fault ends.
+
+    Attributes:
+        min_members: The number of members that always remain.
+    """
+
+    min_members: Annotated[int, Meta(ge=1)] = 2
+
+
+def membership_fault(options: MembershipOptions) -> Fault:
+    return Fault(Member(min_members=options.min_members), "shrink", "grow")
+
+
+class MoveShardsOptions(FaultOptions):
+    """Move ranges of keys between shards.
+
+    Attributes:
+        shards: The number of shards that a range may move to.
+        slots: The minimum size of a range, out of 64 hash slots.
+    """
+
+    shards: Annotated[int, Meta(ge=1)] = 2
+    slots: Annotated[int, Meta(ge=1, le=SLOTS)] = 8
+
+
+def move_shards_fault(options: MoveShardsOptions) -> Fault:
+    return Fault(Move(shards=options.shards, slots=options.slots), "start-move", "stop-move")

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.durations import MS, show
+from weaklink.harness.base.options import Duration, OptionCode, OptionError, Probability
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CUT,
     DELAY,
     ROLES,
-    THAT_NODE,
+    TRIGGER_NODE,
     Action,
     Cut,
     Link,
@@ -23,8 +26,8 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import completion, target
+from weaklink.nemesis.options import Fault, FaultOptions, NodeTargets
 
 SHAPES = ("majorities-ring", "bridge", "one-way")
 
@@ -123,7 +126,7 @@ def is_cut(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bo
     view = View(tuple(nodes), tuple(managers), everyone, frozenset(), {})
     if target.has_words(spec):
         return "all" not in spec and len(spec) < len(everyone)
-    is_role = spec in (*ROLES, "primaries", THAT_NODE)
+    is_role = spec in (*ROLES, "primaries", TRIGGER_NODE)
     refusals, _ = _grudge("one" if is_role else spec, view, Random(0))
     return bool(links_of(refusals))
 
@@ -216,46 +219,127 @@ def _words(behaviour: Mapping[str, Any]) -> str:
     return ", ".join(parts)
 
 
-def behaviour_of(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The Shape fields that a packet fault's options ask for, 50 ms of delay if none; raises
-    ValueError."""
-    shape: dict[str, Any] = {
-        name: option_parsers.time(options, name)
-        for name in ("delay", "jitter", "late")
-        if name in options
-    }
-    for name in ("loss", "duplicate", "reorder"):
-        if name in options:
-            shape[name] = option_parsers.share(options, name)
-    if not shape:
-        return {"delay": 50 * MS, "jitter": 10 * MS}
-    if "late" in shape and not shape.get("duplicate"):
-        raise ValueError("late: of what? There is no `duplicate`")
-    if not any(shape.values()):
-        raise ValueError(f"{', '.join(shape)}: this disturbs nothing")
-    if 0 < shape.get("delay", 0) + shape.get("jitter", 0) < MS:
-        option_parsers.felt_time(options, "delay" if shape.get("delay") else "jitter")
-    return shape
+class LinkFaultOptions(FaultOptions):
+    """Options of a fault that affects network links.
+
+    Attributes:
+        links: The links to affect, in both directions, as pairs of nodes, services or `clients`.
+            Cannot be combined with `targets` or `clients`.
+        clients: Whether the links between the targets and the clients are affected too. The
+            default is false for `partition` and true for `packet`.
+    """
+
+    links: Annotated[list[tuple[str, str]], Meta(min_length=1)] | UnsetType = UNSET
+    clients: bool | UnsetType = UNSET
+
+    def directed_links(self) -> list[Link]:
+        """Return both directions of each pair in `links`, without duplicates."""
+        return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
+
+    def _check_links(self, targets: object) -> None:
+        if self.links is UNSET:
+            return
+        if targets is not UNSET or self.clients is not UNSET:
+            message = "cannot be combined with `targets` or `clients`"
+            raise OptionError(("links",), message, OptionCode.CONFLICT)
+        for a, b in self.links:
+            if not all(target.is_node(end) or end == CLIENTS for end in (a, b)):
+                message = f"expected two nodes such as [n1, n2], got [{a}, {b}]"
+                raise OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
+            if a == b:
+                raise OptionError(("links",), f"{a} has no link to itself")
+
+    def _links_or(self, targets: object) -> Any:
+        if self.links is not UNSET:
+            return ", ".join(f"{a} - {b}" for a, b in self.links)
+        return super().effective_targets() if targets is UNSET else targets
 
 
-def links_option(options: Mapping[str, Any]) -> list[Link]:
-    """The option `links`, pairs of ends, each in both directions; raises ValueError."""
-    if "links" not in options:
-        return []
-    if options.keys() & {"targets", "clients"}:
-        raise ValueError("either `links` or `targets` (and `clients`), not both")
-    pairs = options["links"]
-    if not isinstance(pairs, list) or not pairs:
-        raise ValueError(f"links: expected pairs such as [[n1, n2]], got {pairs!r}")
-    links: dict[Link, None] = {}
-    for pair in pairs:
-        ends = pair if isinstance(pair, list) else []
-        if len(ends) != 2 or not all(target.is_node(e) or e == CLIENTS for e in ends):
-            raise ValueError(f"links: expected two nodes such as [n1, n2], got {pair!r}")
-        if ends[0] == ends[1]:
-            raise ValueError(f"links: {ends[0]} has no link to itself")
-        links[(ends[0], ends[1])] = links[(ends[1], ends[0])] = None
-    return list(links)
+class PartitionOptions(LinkFaultOptions):
+    """Partition the network.
+
+    Attributes:
+        targets: The nodes to isolate, as for other faults; a shape (`majorities-ring`, `bridge`,
+            `one-way`); or a grudge, which maps each node to the nodes whose messages it drops.
+            Each injection picks one entry of a list.
+    """
+
+    targets: (
+        str | dict[str, list[str]] | list[str | list[str] | dict[str, list[str]]] | UnsetType
+    ) = UNSET
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._check_links(self.targets)
+        if self.targets is not UNSET:
+            target.check(self.targets, SHAPES)
+
+    def effective_targets(self) -> Any:
+        return self._links_or(self.targets)
+
+
+def partition_fault(options: PartitionOptions) -> Fault:
+    nemesis = Partition(links=options.directed_links(), clients=bool(options.clients))
+    return Fault(nemesis, "start-partition", "stop-partition")
+
+
+class PacketOptions(LinkFaultOptions):
+    """Delay, drop, duplicate or reorder messages. The default is a delay of 50 ms ± 10 ms.
+
+    Attributes:
+        targets: The nodes whose links are affected, as for other faults.
+        delay: The mean additional latency.
+        jitter: The maximum random deviation from `delay`.
+        loss: The probability that a message is dropped.
+        duplicate: The probability that a message is delivered twice.
+        duplicate_delay: The maximum time between a message and its duplicate.
+        reorder: The probability that later messages may overtake a message.
+    """
+
+    targets: NodeTargets | UnsetType = UNSET
+    delay: Duration | UnsetType = UNSET
+    jitter: Duration | UnsetType = UNSET
+    loss: Probability | UnsetType = UNSET
+    duplicate: Probability | UnsetType = UNSET
+    duplicate_delay: Duration | UnsetType = UNSET
+    reorder: Probability | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._check_links(self.targets)
+        if self.targets is not UNSET:
+            target.check(self.targets)
+        if self.duplicate_delay is not UNSET and not self.duplicate:
+            raise OptionError(("duplicate_delay",), "requires `duplicate`", OptionCode.MISSING_KEY)
+        shape = self.link_shape()
+        if not any(shape.values()):
+            message = "the fault has no effect, because all its values are zero"
+            raise OptionError((next(iter(shape)),), message)
+        if 0 < (self.delay or 0) + (self.jitter or 0) < MS:
+            name = "delay" if self.delay else "jitter"
+            raise OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)
+
+    def effective_targets(self) -> Any:
+        return self._links_or(self.targets)
+
+    def link_shape(self) -> dict[str, float]:
+        """Return the keyword arguments of the `Shape` action."""
+        fields = {
+            "delay": self.delay,
+            "jitter": self.jitter,
+            "late": self.duplicate_delay,
+            "loss": self.loss,
+            "duplicate": self.duplicate,
+            "reorder": self.reorder,
+        }
+        given = {name: value for name, value in fields.items() if value is not UNSET}
+        return given or {"delay": 50 * MS, "jitter": 10 * MS}
+
+
+def packet_fault(options: PacketOptions) -> Fault:
+    links, clients = options.directed_links(), options.clients is not False
+    nemesis = Packet(options.link_shape(), links=links, clients=clients)
+    return Fault(nemesis, "start-packet", "stop-packet")
 
 
 # Grudges

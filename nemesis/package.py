@@ -7,13 +7,14 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.options import OptionCode, OptionError, convert_options, options_type
 from weaklink.harness.contracts.nemesis import (
-    THAT_NODE,
+    TRIGGER_NODE,
     Action,
     Actions,
     Administer,
@@ -25,12 +26,12 @@ from weaklink.harness.contracts.nemesis import (
     Start,
     View,
 )
-from weaklink.harness.faults.triggers import OF_PROGRAMS, moments, verb_of
+from weaklink.harness.faults.triggers import OF_PROGRAMS, ScheduleOptions, verb_of
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
-from weaklink.harness.plan import option_parsers
 from weaklink.nemesis import target
+from weaklink.nemesis.options import Fault, FaultOptions
 
 
 class Package(Struct, frozen=True):
@@ -53,106 +54,97 @@ def at_once(begin: Op, span: Nanos, end: Op) -> Iterable[Any]:
     return begin, gen.sleep(span), end
 
 
-def package(
-    name: str,
-    nemesis: Nemesis,
-    start: str,
-    stop: str,
-    options: Mapping[str, Any],
+def build_package(
+    factory: Callable[[Any], Fault],
+    entry: Mapping[str, Any],
     rng: Random,
     interval: Nanos,
-    targets: Any,
+    name: str,
 ) -> Package:
-    """A package whose start and stop ops follow the schedule that its options ask for. A nemesis
-    may have a `round_` of its own, and say how long it `lasts` where the options do not.
+    """Build and schedule a built-in fault.
 
-    `at`, `for` and `every` fix the times: begin at `at`, end when it has lasted for `for` (the time
-    that it takes to install it does not count), again every `every`. With `when` in place of `at`
-    the fault begins `after` (0s) one of these moments (harness/faults/triggers.py): each time, with
-    rests of about `interval` if that is given, or only at the first one `from` a time on. Otherwise
-    the gaps between start, stop, start, ... are uniform in half to one and a half `interval`. One
-    of `targets` is drawn for each start, and is in the op's value. Raises ValueError.
+    Args:
+        factory: The fault's entry in `nemesis.REGISTRY`.
+        entry: The fault's options, as the plan has them.
+        rng: The source of the schedule's randomness.
+        interval: The plan's `nemesis_interval`.
+        name: The name of this fault in the history.
+
+    Raises:
+        OptionErrors: If options are invalid.
+        OptionError: If the schedule does not suit the fault.
     """
-    round_: Round = getattr(nemesis, "round_", at_once)
-    lasts: Nanos | None = getattr(nemesis, "lasts", None)
-    begins = (_op(start, {"package": name, "targets": t}) for t in target.draws(targets, rng))
-    end = _op(stop, {"package": name})
-    if "when" not in options and (alone := sorted(options.keys() & {"after", "from"})):
-        raise ValueError(f"`{alone[0]}` goes with `when`")
-    if "when" not in options and target.has_that_node(targets):
-        raise ValueError(f"targets: {THAT_NODE} goes with `when`: it is where the moment comes")
-    if "when" in options:
-        schedule = _at_moments(begins, end, _awaited(options, lasts), rng, round_)
-    elif "at" in options:
-        at, span, every = _fixed(options, lasts)
-        schedule = _by_the_clock(begins, end, at, span, every, round_)
-    elif "for" in options or "every" in options:
-        raise ValueError("`for` and `every` go with `at`, the time of the first start")
-    else:
-        gap = (
-            option_parsers.positive_time(options, "interval") if "interval" in options else interval
+    declared = options_type(factory)
+    assert declared is not None and issubclass(declared, FaultOptions)
+    options = convert_options(declared, entry)
+    return schedule_fault(
+        factory(options), options, options.effective_targets(), rng, interval, name
+    )
+
+
+def schedule_fault(
+    fault: Fault, schedule: ScheduleOptions, targets: Any, rng: Random, interval: Nanos, name: str
+) -> Package:
+    """Return a package whose start and stop operations follow `schedule`.
+
+    Each start operation carries one of `targets`. A nemesis may define `round_`, its own sequence
+    of operations for one injection, and `lasts`, its default duration.
+
+    Raises:
+        OptionError: If the schedule lacks an option that this fault needs.
+    """
+    round_: Round = getattr(fault.nemesis, "round_", at_once)
+    lasts: Nanos | None = getattr(fault.nemesis, "lasts", None)
+    begins = (_op(fault.start, {"package": name, "targets": t}) for t in target.draws(targets, rng))
+    end = _op(fault.stop, {"package": name})
+    if schedule.trigger is UNSET and target.has_trigger_node(targets):
+        raise OptionError(
+            ("targets",), f"{TRIGGER_NODE} requires a `trigger`", OptionCode.MISSING_KEY
         )
-        schedule = _at_random(begins, end, gap, rng, FOREVER if lasts is None else lasts, round_)
-    return Package(name, nemesis, gen.lift(schedule), end)
+    if schedule.trigger is not UNSET:
+        span = _duration(schedule, lasts, "trigger")
+        ops = _at_moments(begins, end, schedule, span, rng, round_)
+    elif schedule.at is not UNSET:
+        span = _duration(schedule, lasts, "at")
+        if schedule.every is not UNSET and schedule.every <= span:
+            raise OptionError(("every",), "must be longer than `duration`", OptionCode.OUT_OF_RANGE)
+        ops = _by_the_clock(begins, end, schedule.at, span, schedule.every or None, round_)
+    else:
+        gap = schedule.interval or interval
+        ops = _at_random(begins, end, gap, rng, FOREVER if lasts is None else lasts, round_)
+    return Package(name, fault.nemesis, gen.lift(ops), end)
 
 
 def _op(f: str, value: Mapping[str, Any]) -> Op:
     return Op(-1, -1, NEMESIS, INFO, f, value)
 
 
-def _fixed(options: Mapping[str, Any], lasts: Nanos | None) -> tuple[Nanos, Nanos, Nanos | None]:
-    if "interval" in options:
-        raise ValueError("either `interval` or `at`, not both")
-    if "for" not in options and lasts is None:
-        raise ValueError("`at` needs `for`, how long the fault lasts")
-    at, span = option_parsers.time(options, "at"), _span(options, lasts)
-    every = option_parsers.positive_time(options, "every") if "every" in options else None
-    if every is not None and every <= span:
-        raise ValueError("`every` must be longer than `for`")
-    return at, span, every
-
-
-def _span(options: Mapping[str, Any], lasts: Nanos | None) -> Nanos:
-    if lasts is None or "for" in options:
-        return option_parsers.positive_time(options, "for")
-    return lasts
-
-
-class _Awaited(Struct, frozen=True):
-    """A schedule by `when`: `since` is its `from`, and `gap` its `interval` or 0."""
-
-    moments: Sequence[str]
-    after: Nanos
-    span: Nanos
-    since: Nanos | None
-    gap: Nanos
-
-
-def _awaited(options: Mapping[str, Any], lasts: Nanos | None) -> _Awaited:
-    if "for" not in options and lasts is None:
-        raise ValueError("`when` needs `for`, how long the fault lasts")
-    if options.keys() & {"at", "every"} or options.keys() >= {"from", "interval"}:
-        raise ValueError("`when` goes with `from` or with `interval`, never with `at` or `every`")
-    return _Awaited(
-        moments(options),
-        option_parsers.time(options, "after") if "after" in options else 0,
-        _span(options, lasts),
-        option_parsers.time(options, "from") if "from" in options else None,
-        option_parsers.positive_time(options, "interval") if "interval" in options else 0,
-    )
+def _duration(schedule: ScheduleOptions, default: Nanos | None, needed_by: str) -> Nanos:
+    duration = schedule.duration or default
+    if duration is None:
+        message = "requires `duration`, how long the fault lasts"
+        raise OptionError((needed_by,), message, OptionCode.MISSING_KEY)
+    return duration
 
 
 def _at_moments(
-    begins: Iterator[Op], end: Op, awaited: _Awaited, rng: Random, round_: Round
+    begins: Iterator[Op],
+    end: Op,
+    schedule: ScheduleOptions,
+    span: Nanos,
+    rng: Random,
+    round_: Round,
 ) -> Iterator[Any]:
     """Start after one of the moments has come, stop `span` after the start was done. Moments that
     come meanwhile are not waited for. The start op says which one it was, and when."""
+
+    awaited, not_before = schedule.trigger_names(), schedule.not_before
 
     def moment_of(line: Op) -> str:
         return str(line.value[0] if line.f == "role" else line.value)
 
     def fits(line: Op) -> bool:
-        return moment_of(line) in awaited.moments and line.time >= (awaited.since or 0)
+        return moment_of(line) in awaited and line.time >= (not_before or 0)
 
     def strike(begin: Op, line: Op) -> Iterable[Any]:
         moment, node = moment_of(line), str(line.node)
@@ -161,15 +153,15 @@ def _at_moments(
         said = {"targets": targets, "moment": f"{node} {words}", "moment_at": line.time}
         # A nanosecond later, so that the same fault at a fixed time also comes after the moment.
         # A simulated program stands still for its fault, and must not wait for a timer.
-        pause = awaited.after or int(verb_of(moment) not in OF_PROGRAMS)
+        pause = schedule.trigger_delay or int(verb_of(moment) not in OF_PROGRAMS)
         begin = replace(begin, value=begin.value | said)
-        return gen.sleep(pause), *round_(begin, awaited.span, end)
+        return gen.sleep(pause), *round_(begin, span, end)
 
     for begin in begins:
-        if awaited.gap:
-            yield gen.sleep(round(awaited.gap * rng.uniform(0.5, 1.5)))
+        if schedule.interval:
+            yield gen.sleep(round(schedule.interval * rng.uniform(0.5, 1.5)))
         yield gen.when(fits, partial(strike, begin))
-        if awaited.since is not None:
+        if not_before is not UNSET:
             return
 
 

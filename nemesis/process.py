@@ -15,6 +15,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
 from weaklink.nemesis.base import Holding
+from weaklink.nemesis.options import Fault, TargetedOptions
 
 
 class Process(Holding):
@@ -53,3 +54,11 @@ def kill() -> Process:
 def pause() -> Process:
     """The fault that pauses nodes by SIGSTOP, and resumes them by SIGCONT."""
     return Process("pause", "pause", Pause, Resume)
+
+
+class PauseOptions(TargetedOptions):
+    """Pause nodes with SIGSTOP, and resume them with SIGCONT when the fault ends."""
+
+
+def pause_fault(options: PauseOptions) -> Fault:
+    return Fault(pause(), "pause", "resume")

@@ -22,7 +22,8 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
 from weaklink.nemesis import completion
 from weaklink.nemesis.membership import Acting, asking
-from weaklink.nemesis.rolling_restart import restart
+from weaklink.nemesis.options import Fault
+from weaklink.nemesis.rolling_restart import DOWNTIME, InTurn, RollingOptions, restart
 
 
 class Replace:
@@ -62,3 +63,12 @@ class Replace:
         counts = completion.counted(actions, outcomes)
         targets = plain.value.get("targets", ())
         return completion.ended(op, "replace", outcomes, targets=targets, proof=counts)
+
+
+class ReplaceOptions(RollingOptions):
+    """Replace nodes one at a time, each with a new member that has the same name and no data."""
+
+
+def replace_fault(options: ReplaceOptions) -> Fault:
+    nemesis = InTurn(Replace(options.grace_period), "replace", options.node_interval, DOWNTIME)
+    return Fault(nemesis, "replace", "replaced")

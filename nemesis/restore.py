@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import Duration
 from weaklink.harness.contracts.nemesis import (
     Action,
     Kill,
@@ -20,6 +21,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
 from weaklink.nemesis.membership import Acting
+from weaklink.nemesis.options import Fault, TargetedOptions
 
 
 class Restore:
@@ -72,3 +74,17 @@ class Restore:
         return completion.started(
             op, "restore", outcomes, targets=nodes, shape=shape, why=self._why
         )
+
+
+class RestoreOptions(TargetedOptions):
+    """Take a backup on one target, and restart all nodes from it when the fault ends.
+
+    Attributes:
+        grace_period: How long a node may take to exit before it is killed.
+    """
+
+    grace_period: Duration = 10 * SECOND
+
+
+def restore_fault(options: RestoreOptions) -> Fault:
+    return Fault(Restore(options.grace_period), "backup", "restore")

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
+from msgspec import UNSET, Meta
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Duration
 from weaklink.harness.contracts.nemesis import (
     Action,
     Actions,
@@ -22,12 +24,15 @@ from weaklink.harness.contracts.nemesis import (
     Terminate,
     View,
 )
+from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
 from weaklink.nemesis.membership import Acting
+from weaklink.nemesis.options import Fault, TargetedOptions
 from weaklink.nemesis.process import Process
 
+DOWNTIME = 100 * MS  # of each node, unless the plan gives a `duration`
 NEXT = "next"  # the target of an op that undoes a fault of one node more
 
 
@@ -161,3 +166,45 @@ class Upgrade:
         return completion.started(
             op, "upgrade", outcomes, targets=nodes, shape=shape, why=self._why
         )
+
+
+class RollingOptions(TargetedOptions):
+    """Options of a fault that stops one node at a time with SIGTERM.
+
+    Attributes:
+        node_interval: The time between one node's recovery and the next node's shutdown.
+        grace_period: How long a node may take to exit before it is killed.
+    """
+
+    node_interval: Duration = SECOND
+    grace_period: Duration = 10 * SECOND
+
+
+class RestartOptions(RollingOptions):
+    """Restart nodes one at a time. `duration` (default: 100 ms) is each node's downtime."""
+
+
+def restart_fault(options: RestartOptions) -> Fault:
+    nemesis = InTurn(restart(options.grace_period), "restart", options.node_interval, DOWNTIME)
+    return Fault(nemesis, "restart", "restarted")
+
+
+class UpgradeOptions(RollingOptions):
+    """Restart nodes one at a time with other system options, and roll back after `duration`.
+
+    An upgrade that has `at` or `trigger`, but no `duration`, is not rolled back.
+
+    Attributes:
+        to: The options of `system` to override, such as `{binary: ./server-v2}`.
+    """
+
+    to: Annotated[dict[str, Any], Meta(min_length=1)]
+
+
+def upgrade_fault(options: UpgradeOptions) -> Fault:
+    is_random = options.at is UNSET and options.trigger is UNSET
+    inner = Upgrade(
+        options.to, options.grace_period, stays=options.duration is UNSET and not is_random
+    )
+    nemesis = InTurn(inner, "upgrade", options.node_interval, FOREVER, inner)
+    return Fault(nemesis, "upgrade", "roll-back")

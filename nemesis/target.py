@@ -13,7 +13,15 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.errors import nearest
-from weaklink.harness.contracts.nemesis import CLIENTS, COUNTS, EXPENDABLE, ROLES, THAT_NODE, View
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    COUNTS,
+    QUORUM_SAFE,
+    ROLES,
+    TRIGGER_NODE,
+    View,
+)
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
@@ -24,7 +32,7 @@ SINGLE = (*ROLES, "one")  # words for one node: twice they mean two
 
 def of(options: Mapping[str, Any]) -> Any:
     """A fault's `targets`: by default one node, or the node where its moment comes."""
-    return options.get("targets", THAT_NODE if "when" in options else "one")
+    return options.get("targets", TRIGGER_NODE if "trigger" in options else "one")
 
 
 def aim(
@@ -36,72 +44,74 @@ def aim(
     return nodes_of(op.value["targets"], view, rng, fit), nobody(op.value["targets"])
 
 
-def check(targets: Any, further: Sequence[str] = (), *, grudges: bool = False) -> None:
-    """Raises ValueError unless `targets` is one target, or a list of targets to draw from.
+def check(targets: Any, shapes: Sequence[str] = ()) -> None:
+    """Check the names in a fault's `targets`, whose structure the options struct has validated.
 
-    A target is a node's name, a role, a count, a list of such that are hit together, one of the
-    `further` words, or (with `grudges`) a map from each node to the nodes it refuses to hear.
+    Args:
+        targets: One target, or a list from which each injection picks one. A target is a node, a
+            role, a count, a list of these that are hit together, or a grudge.
+        shapes: Additional words that this fault accepts as a target.
+
+    Raises:
+        OptionError: If a name is unknown, or a list is ambiguous.
     """
-    words = (*ROLES, *COUNTS, THAT_NODE)
+    words = (*ROLES, *COUNTS, TRIGGER_NODE)
     for target in alternatives(targets):
-        if isinstance(target, dict) and grudges:
+        if isinstance(target, dict):
             _check_grudge(target)
         elif isinstance(target, list):
-            _check_group(target, words, further)
+            _check_group(target, words, shapes)
         else:
-            _check_word(target, (*words, *further))
+            _check_word(in_service(target)[1], (*words, *shapes))
     if isinstance(targets, list) and not _is_group(targets):
         if twice := next((t for t in targets if isinstance(t, str) and targets.count(t) > 1), ""):
-            raise ValueError(
-                f"targets: {twice} is named twice, in a list of which each start picks one entry. "
+            raise _target_error(
+                f"{twice} is named twice, in a list of which each start picks one entry. "
                 f"To hit several nodes together, write [[{twice}, ...]]. "
-                f"To have it picked more often, write [{twice}, [{twice}], ...]"
+                f"To have it picked more often, write [{twice}, [{twice}], ...]",
             )
 
 
-def _check_word(target: Any, words: Sequence[str]) -> None:
-    _, target = in_service(target)
-    if not (isinstance(target, str) and (target in words or is_node(target))):
-        hint = _meant(target, words) if isinstance(target, str) else "a word or a list"
-        raise ValueError(f"targets: unknown target {target!r}: {hint}")
+def _target_error(message: str, code: OptionCode = OptionCode.INVALID_VALUE) -> OptionError:
+    return OptionError(("targets",), message, code)
 
 
-def _meant(word: str, words: Sequence[str]) -> str:
-    return f"did you mean {ALSO[word]!r}?" if word in ALSO else nearest(word, set(words))
+def _check_word(word: str, words: Sequence[str]) -> None:
+    if word not in words and not is_node(word):
+        hint = f"did you mean {ALSO[word]!r}?" if word in ALSO else nearest(word, set(words))
+        raise _target_error(f"unknown target {word!r}: {hint}", OptionCode.UNKNOWN_NAME)
 
 
-def _check_group(group: Sequence[Any], words: Sequence[str], further: Sequence[str]) -> None:
-    if not group or all(map(is_node, group)):
-        _check_nodes(group, "target")
+def _check_group(group: Sequence[str], words: Sequence[str], shapes: Sequence[str]) -> None:
+    if all(map(is_node, group)):
+        _check_nodes(group)
     for target in group:
         _, word = in_service(target)
-        if not isinstance(word, str) or word in (EXPENDABLE, *further):
-            raise ValueError(f"targets: {word} cannot be hit together with others")
-        if word not in words and not is_node(word):
-            what = f"expected a node's name, a role or a count, got {word!r}"
-            raise ValueError(f"targets: {what}: {_meant(word, words)}")
+        if word in (QUORUM_SAFE, *shapes):
+            raise _target_error(f"{word} cannot be hit together with others")
+        _check_word(word, words)
         if group.count(target) > 1 and word not in SINGLE:
-            raise ValueError(f"targets: {target} is named twice: only a role or `one` can be")
+            message = f"{target} is named twice: only a role or `one` can be"
+            raise _target_error(message)
 
 
-def _check_grudge(grudge: dict[Any, Any]) -> None:
-    _check_nodes(list(grudge), "grudge")
+def _check_grudge(grudge: Mapping[str, Sequence[str]]) -> None:
+    _check_nodes(list(grudge))
     for node, refused in grudge.items():
-        if not isinstance(refused, list):
-            raise ValueError(f"targets.{node}: expected the nodes it refuses, got {refused!r}")
-        _check_nodes([name for name in refused if name != CLIENTS] or [node], f"targets.{node}")
+        _check_nodes([name for name in refused if name != CLIENTS] or [node])
         if node in refused:
-            raise ValueError(f"targets.{node}: a node always hears itself")
+            raise _target_error(f"{node} cannot drop its own messages")
 
 
-def _check_nodes(names: Sequence[Any], what: str) -> None:
+def _check_nodes(names: Sequence[str]) -> None:
     if not names:
-        raise ValueError(f"{what}: no node is named")
+        raise _target_error("no node is named")
     for name in names:
         if not is_node(name):
-            raise ValueError(f"{what}: expected a node's name such as n1, got {name!r}")
+            message = f"expected a node's name such as n1, got {name!r}"
+            raise _target_error(message, OptionCode.UNKNOWN_NAME)
     if len(set(names)) < len(names):
-        raise ValueError(f"{what}: a node is named twice in {' '.join(names)}")
+        raise _target_error(f"a node is named twice in {' '.join(names)}")
 
 
 def is_node(word: Any) -> bool:
@@ -196,7 +206,7 @@ def _is_group(targets: list[Any]) -> bool:
     return isinstance(targets[0], str) and 1 < len(targets) == targets.count(targets[0])
 
 
-def has_that_node(targets: Any) -> bool:
+def has_trigger_node(targets: Any) -> bool:
     """Whether targets name the node at which a moment came."""
     return bool(at_node(targets, "") != targets)
 
@@ -204,12 +214,12 @@ def has_that_node(targets: Any) -> bool:
 def at_node(targets: Any, node: NodeId) -> Any:
     """The targets for a moment that came at this node.
 
-    >>> at_node(["that-node", "leader"], "n2")
+    >>> at_node(["trigger-node", "leader"], "n2")
     ['n2', 'leader']
     """
     if isinstance(targets, list):
         return [at_node(one, node) for one in targets]
-    return node if targets == THAT_NODE else targets
+    return node if targets == TRIGGER_NODE else targets
 
 
 def draws(targets: Any, rng: Random) -> Iterator[Any]:
@@ -227,8 +237,8 @@ def nodes_of(
 
     Counts are of all replicas, drawn from those that are `fit` (all, if not given): managers are
     hit only by role or name. A majority is the smallest one, a minority the largest that is none;
-    `expendable` is one without which a majority is still up and connected; `primaries` are all that
-    take themselves for a leader or head, under whatever epoch.
+    `quorum-safe` is one without which a majority is still up and connected; `primaries` are all
+    that take themselves for a leader or head, under whatever epoch.
     """
     if isinstance(target, list):
         return _together(target, view, rng, fit)
@@ -241,7 +251,7 @@ def nodes_of(
         holders = _holders(target, view)
         return (rng.choice(holders),) if holders else ()
     pool = view.nodes if fit is None else tuple(node for node in view.nodes if node in fit)
-    if target == EXPENDABLE:
+    if target == QUORUM_SAFE:
         out = {n for n in view.nodes if not view.runs(n) or n in view.cut_off}
         if len(out) >= (len(view.nodes) - 1) // 2:
             pool = tuple(node for node in pool if node in out)
@@ -300,7 +310,7 @@ def _count(word: str, n: int) -> int:
     """How many of n nodes a count means; at least one."""
     return {
         "one": 1,
-        EXPENDABLE: 1,
+        QUORUM_SAFE: 1,
         "minority": max(1, (n - 1) // 2),
         "majority": n // 2 + 1,
         "minority-third": max(1, (n - 1) // 3),

@@ -20,7 +20,7 @@ from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.runner.run import run_plan
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "why" / "levels.md"
-KILL = Named("kill", {"targets": "one", "at": "2s", "for": "500ms", "every": "3s"})
+KILL = Named("kill", {"targets": "one", "at": "2s", "duration": "500ms", "every": "3s"})
 SNAPSHOTS = {"innodb_snapshot_isolation": True}
 HEAD = """# What isolation real databases keep
 

@@ -10,7 +10,7 @@ driver: live
 nodes: 1
 workload: {name: register, keys: 3}
 nemesis:
-  - {fault: kill, at: 1s, for: 200ms, every: 1500ms}
+  - {fault: kill, at: 1s, duration: 200ms, every: 1500ms}
 time_limit: 4s
 recovery: 500ms
 rate: 50

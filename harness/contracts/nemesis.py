@@ -23,9 +23,9 @@ DEEDS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # what can be done to
 
 # Words for nodes that a fault aims at: by what they say they are, or by how many (nemesis.target).
 ROLES = ("leader", "head", "tail", "middle", "manager", "follower")
-EXPENDABLE = "expendable"
-THAT_NODE = "that-node"  # the one at which the moment came that a fault has waited for
-COUNTS = ("one", EXPENDABLE, "minority", "majority", "minority-third", "primaries", "all")
+QUORUM_SAFE = "quorum-safe"
+TRIGGER_NODE = "trigger-node"  # the node at which a fault's trigger fired
+COUNTS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "primaries", "all")
 
 REPLACE = "replace-node"  # of an administrator: exchange a member for a new one of its name
 
@@ -367,6 +367,17 @@ KINDS: tuple[FaultKind, ...] = (
         "disk", ("slow-disk", "lose-unsynced", "torn-write", "corrupt", "fill-disk"), ("mend-disk",)
     ),
 )
+
+
+_HISTORY_NAMES = {"exec": "run", "membership": "member", "move-shards": "move"}
+
+
+def history_name(fault: str) -> str:
+    """Return the name under which histories record the fault that a plan calls `fault`.
+
+    The history format is independent of plan keys, so that saved runs stay readable.
+    """
+    return _HISTORY_NAMES.get(fault, fault)
 
 
 def kind_of(f: str) -> FaultKind | None:

@@ -1,4 +1,4 @@
-"""Moments: what a fault's `when` can wait for. Pure.
+"""Moments: what a fault's `trigger` can wait for. Pure.
 
 A moment is a text: a role ("leader"), a state that a node begins ("joining"), a change of members
 ("member-added"), or a verb and what it is about ("sends install", "creates *.snap"). Drivers look
@@ -11,9 +11,19 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.errors import nearest, shortened
+from weaklink.harness.base.options import (
+    Duration,
+    OptionCode,
+    OptionError,
+    Options,
+    PositiveDuration,
+    convert_options,
+)
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.state_machine import Compact, Effect, Persist, Send, Snapshot
 from weaklink.harness.contracts.stdio_node import StdioSystem
@@ -37,38 +47,123 @@ LONGEST = 80  # characters that are kept of a file's name, or of what a pattern 
 LINE = 1 << 16  # bytes that are kept of a line that does not end, such as a progress bar
 
 
-def moments(options: Mapping[str, Any]) -> list[str]:
-    """The moments of a fault's option `when`. Raises ValueError.
+EventPattern = Annotated[str, Meta(min_length=1)]
 
-    >>> moments({"when": ["leader", {"sends": "Install"}, {"creates": "*.snap"}]})
-    ['leader', 'sends install', 'creates *.snap']
+
+class TriggerEvent(Options):
+    """An event at a node that triggers a fault. Exactly one key is required.
+
+    Attributes:
+        sends: The type of a message that the node sends, or `rare`.
+        receives: The type of a message that the node receives, or `rare`.
+        persists: The type of a record that the node writes to disk, or `rare`.
+        logs: A regular expression that matches a line of the node's log.
+        creates: A glob that matches a new file, relative to the node's data directory.
+        writes: A glob that matches a modified file, relative to the node's data directory.
     """
-    given = options.get("when", [])
-    if "when" in options and not given:
-        raise ValueError("when: no moment is named")
-    return [_moment(one) for one in (given if isinstance(given, list | tuple) else [given])]
+
+    sends: EventPattern | UnsetType = UNSET
+    receives: EventPattern | UnsetType = UNSET
+    persists: EventPattern | UnsetType = UNSET
+    logs: EventPattern | UnsetType = UNSET
+    creates: EventPattern | UnsetType = UNSET
+    writes: EventPattern | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        if len(given := self.given()) != 1:
+            message = "expected exactly one event, such as {sends: Install}; use a list for several"
+            raise OptionError((), message)
+        verb, pattern = given[0]
+        _check_pattern(verb, pattern, (verb,))
+
+    def given(self) -> list[tuple[str, str]]:
+        """Return the keys that are set, with their values."""
+        return [(verb, it) for verb in self.__struct_fields__ if (it := getattr(self, verb))]
 
 
-def _moment(given: Any) -> str:
-    if isinstance(given, str):
-        verb = verb_of(given)
-        return _moment({verb: given.removeprefix(f"{verb} ")}) if verb else given
-    if not isinstance(given, Mapping) or len(given) != 1:
-        what = "a role such as leader, a pair such as {sends: Install}, or a list of these"
-        raise ValueError(f"when: expected {what}, got {given!r}")
-    ((verb, what),) = given.items()
-    if verb not in (verbs := (*OF_CORES, *OF_PROGRAMS)):
-        raise ValueError(f"when: unknown word {verb!r}: {nearest(str(verb), verbs)}")
-    if not isinstance(what, str) or not what:
-        raise ValueError(f"when: {verb}: expected one name or pattern, got {what!r}")
+def _check_pattern(verb: str, pattern: str, path: tuple[str, ...]) -> None:
     if verb == LOGS:
         try:
-            re.compile(what)
+            re.compile(pattern)
         except (re.error, OverflowError, RecursionError) as error:
-            raise ValueError(f"when: logs: {what!r} is no regular expression: {error}") from None
-    if verb in (CREATES, WRITES) and what.startswith(("/", "{data}", "./", "../")):
-        raise ValueError(f"when: {verb}: give the path from the data folder on, got {what!r}")
-    return f"{verb} {what.lower() if verb in OF_CORES else what}"
+            message = f"{pattern!r} is not a regular expression: {error}"
+            raise OptionError(path, message) from None
+    if verb in (CREATES, WRITES) and pattern.startswith(("/", "{data}", "./", "../")):
+        message = f"expected a path relative to the data directory, got {pattern!r}"
+        raise OptionError(path, message)
+
+
+Trigger = EventPattern | TriggerEvent
+
+
+class ScheduleOptions(Options):
+    """When a fault is injected: at random intervals, at fixed times, or on a trigger.
+
+    Attributes:
+        interval: The mean time between a start and a stop, and until the next start. The default
+            is the plan's `nemesis_interval`. With a `trigger`, the mean rest between injections.
+        at: The time of the first injection, from the start of the run.
+        duration: How long the fault lasts once it is applied. Requires `at` or `trigger`.
+        every: The time between the starts of two injections. Requires `at`.
+        trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
+            (`joining`) or does something (`{sends: Install}`). A list means any of its entries.
+        trigger_delay: The time between the trigger and the injection.
+        not_before: Inject only once, on the first trigger at or after this time.
+    """
+
+    interval: PositiveDuration | UnsetType = UNSET
+    at: Duration | UnsetType = UNSET
+    duration: PositiveDuration | UnsetType = UNSET
+    every: PositiveDuration | UnsetType = UNSET
+    trigger: Trigger | Annotated[list[Trigger], Meta(min_length=1)] | UnsetType = UNSET
+    trigger_delay: Duration | UnsetType = UNSET
+    not_before: Duration | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        given = {key for key in SCHEDULE_KEYS if getattr(self, key) is not UNSET}
+        for key, other in _EXCLUSIVE:
+            if {key, other} <= given:
+                message = f"cannot be combined with `{other}`"
+                raise OptionError((key,), message, OptionCode.CONFLICT)
+        for key, alternatives in _REQUIRES.items():
+            if key in given and given.isdisjoint(alternatives):
+                message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
+                raise OptionError((key,), message, OptionCode.MISSING_KEY)
+        for name in self.trigger_names():
+            verb = verb_of(name)  # An event may also be written as text: "logs elected".
+            _check_pattern(verb, name.removeprefix(f"{verb} "), ("trigger",))
+
+    def trigger_names(self) -> list[str]:
+        """Return the triggers in the form in which drivers report them."""
+        triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
+        names = [one if isinstance(one, str) else " ".join(*one.given()) for one in triggers if one]
+        return [name.lower() if verb_of(name) in OF_CORES else name for name in names]
+
+
+SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)
+_EXCLUSIVE = (
+    ("at", "trigger"),
+    ("every", "trigger"),
+    ("interval", "at"),
+    ("interval", "not_before"),
+)
+_REQUIRES = {
+    "trigger_delay": ("trigger",),
+    "not_before": ("trigger",),
+    "duration": ("at", "trigger"),
+    "every": ("at",),
+}
+
+
+def moments(options: Mapping[str, Any]) -> list[str]:
+    """Return the trigger names of a fault whose options are valid.
+
+    >>> moments({"trigger": ["leader", {"sends": "Install"}, {"creates": "*.snap"}]})
+    ['leader', 'sends install', 'creates *.snap']
+    """
+    if "trigger" not in options:
+        return []
+    return convert_options(ScheduleOptions, {"trigger": options["trigger"]}).trigger_names()
 
 
 def verb_of(moment: str) -> str:
@@ -104,7 +199,7 @@ def why_never(moment: str, system: System) -> str:
 
 
 def moments_of(built: System) -> list[Any]:
-    """The values for `when` that are worth drawing for this system. Some come several times, so
+    """The values for `trigger` that are worth drawing for this system. Some come several times, so
     that a few roles are drawn as often as many types of messages."""
     kinds: list[Sequence[Any]] = [sorted(_changing(built)), sorted(built.capabilities.states)]
     if names := _names(built):
@@ -120,7 +215,7 @@ def moments_of(built: System) -> list[Any]:
 
 
 def rare_moments(built: System) -> list[Any]:
-    """The values for `when` that stand for whatever the nodes of this system seldom do."""
+    """The values for `trigger` that stand for whatever the nodes of this system seldom do."""
     names = _names(built)
     return [{verb: RARE} for verb, types in names.items() if types]
 

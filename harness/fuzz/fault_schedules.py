@@ -9,13 +9,12 @@ from typing import Any
 from weaklink.harness.analysis.fault_intervals import LEADING
 from weaklink.harness.base.durations import MS, US, duration, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import REPLACE, THAT_NODE
+from weaklink.harness.contracts.nemesis import REPLACE, TRIGGER_NODE, history_name
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.drivers.sim.options import Options
-from weaklink.harness.faults.triggers import moments_of, rare_moments
+from weaklink.harness.faults.triggers import SCHEDULE_KEYS, moments_of, rare_moments
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
-from weaklink.harness.plan.option_parsers import SCHEDULE
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.validation import fault_kind
@@ -23,8 +22,8 @@ from weaklink.harness.runner.validation import fault_kind
 # What these do to a promise depends on the system's options, so only plans that have them do.
 BOUND = frozenset({"clock", "disk"})
 KINDS = ("partition", "kill", "pause", "packet", "restart")
-OFTEN = ("partition", "partition", "kill", "member")  # drawn more often than others
-MOVED = frozenset({*KINDS, "member", "move"})  # a plan's own faults that may get another schedule
+OFTEN = ("partition", "partition", "kill", "membership")  # drawn more often than others
+MOVED = frozenset({*KINDS, "member", "move"})  # kinds of a plan's faults that may be rescheduled
 # How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
 CORES, PROGRAMS, LIVE = (20, 3000), (300, 8000), (1000, 8000)
 CUTS = ("one-way", "one-way", "bridge", "majorities-ring")
@@ -67,7 +66,7 @@ class Faults:
         self._known = [fault for other in plans for fault in other.nemesis if not is_bound(fault)]
         self._usual = (*KINDS, "replace") if REPLACE in built.supports else KINDS
         kinds = {*self._usual, *(fault.name for fault in self._known)}.difference(unpromised(plan))
-        self._kinds = [*sorted(kinds), *(kind for kind in OFTEN if kind in kinds)]
+        self._kinds = [*sorted(kinds, key=history_name), *(kind for kind in OFTEN if kind in kinds)]
 
     def any(self) -> Named:
         """A fault of any kind. One that a plan has mostly gets another schedule."""
@@ -80,7 +79,7 @@ class Faults:
         fault = rng.choice(known)
         if fault_kind(kind) not in MOVED or rng.random() < 0.3:
             return fault
-        rest = {name: it for name, it in fault.options.items() if name not in SCHEDULE}
+        rest = {name: it for name, it in fault.options.items() if name not in SCHEDULE_KEYS}
         return Named(kind, rest | self._schedule())
 
     def isolation(self) -> Named:
@@ -97,7 +96,7 @@ class Faults:
         low, high = self._lasts
         failover = max([low, *(time for time in self._times if time <= high / 3)])
         lasts, rests = (max(failover, high / 10) * rng.uniform(*by) for by in ((1.2, 4), (0.5, 2)))
-        times = {"at": _ms(rests + low), "for": _ms(lasts), "every": _ms(lasts + rests)}
+        times = {"at": _ms(rests + low), "duration": _ms(lasts), "every": _ms(lasts + rests)}
         return Named(kind, {"targets": targets, **times})
 
     def ambush(self) -> Named:
@@ -109,14 +108,14 @@ class Faults:
         if (rare := rare_moments(self._built)) and rng.random() < 0.5:
             when = rng.choice((*rare, rare[-1]))  # most often while it writes
             lasts = _ms(between(rng, low, 3 * low))
-            return Named("kill", {"targets": THAT_NODE, "when": when, "for": lasts})
+            return Named("kill", {"targets": TRIGGER_NODE, "trigger": when, "duration": lasts})
         return Named("kill", {"targets": self._one, **self._at_a_moment(self._span(low, high))})
 
     def copies(self) -> Named:
         """Some of all messages come again, perhaps when much has changed. This hinders nobody, so
         it goes on beside all else."""
         late = _ms(self._span(1, 3000))
-        return self._always(duplicate=0.1, late=late, clients=self._rng.random() < 0.5)
+        return self._always(duplicate=0.1, duplicate_delay=late, clients=self._rng.random() < 0.5)
 
     def slowness(self) -> Named:
         """All links are slow and uneven, so that the other faults find messages on their way."""
@@ -124,7 +123,7 @@ class Faults:
         return self._always(delay=_ms(delay), jitter=_ms(delay), clients=False)
 
     def _always(self, **behaviour: Any) -> Named:
-        times = {"at": "1ms", "for": serialize_duration(self._plan.time_limit)}
+        times = {"at": "1ms", "duration": serialize_duration(self._plan.time_limit)}
         return Named("packet", {"targets": "all", **behaviour, **times})
 
     def _usual_one(self, name: str) -> Named:
@@ -145,7 +144,7 @@ class Faults:
                 options["targets"] = rng.choice((*CUTS, *with_role, several[0], several, several))
             options["clients"] = rng.random() < 0.2
         if name in ("restart", "replace"):
-            options["each"] = _ms(between(rng, 10, 2000))
+            options["node_interval"] = _ms(between(rng, 10, 2000))
         if name == "packet":
             options |= self._loss() if self._is_live else self._behaviour()
         return Named(name, options | self._schedule())
@@ -160,7 +159,7 @@ class Faults:
         behaviours: list[dict[str, Any]] = [
             {"delay": _ms(delay), "jitter": _ms(delay * rng.random())},
             self._loss(),
-            {"duplicate": 0.3, "late": _ms(late), "reorder": rng.choice((0.0, 0.3))},
+            {"duplicate": 0.3, "duplicate_delay": _ms(late), "reorder": rng.choice((0.0, 0.3))},
         ]
         chosen = rng.choice((*[behaviours[:1]] * 2, behaviours[1:2], behaviours[2:], behaviours))
         shape = {name: value for behaviour in chosen for name, value in behaviour.items()}
@@ -169,18 +168,18 @@ class Faults:
     def _schedule(self) -> dict[str, Any]:
         """By chance, by the clock, or at a moment of the system's own."""
         rng, lasts = self._rng, self._span(*self._lasts)
-        way = rng.choice(("interval", "at", "when"))
+        way = rng.choice(("interval", "at", "trigger"))
         if way == "at" and self._last and rng.random() < 0.6:
             begins, ends, every = self._last
             at = rng.choice((begins, ends)) + between(rng, 1, max(2, ends - begins))
-            return {"at": _ms(at), "for": _ms(min(lasts, 0.9 * every)), "every": _ms(every)}
+            return {"at": _ms(at), "duration": _ms(min(lasts, 0.9 * every)), "every": _ms(every)}
         if way == "interval":
             return {"interval": _ms(lasts)}
         if way == "at":
             rests = rng.choice((lasts * between(rng, 0.3, 3), self._span(*self._lasts)))
             at = rng.uniform(300, 2000)
             self._last = at, at + lasts, lasts + rests
-            return {"at": _ms(at), "for": _ms(lasts), "every": _ms(lasts + rests)}
+            return {"at": _ms(at), "duration": _ms(lasts), "every": _ms(lasts + rests)}
         return self._at_a_moment(lasts)
 
     def _at_a_moment(self, lasts: float) -> dict[str, Any]:
@@ -191,10 +190,13 @@ class Faults:
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)
         )
-        there = {"targets": THAT_NODE} if rng.random() < 0.6 else {}
+        there = {"targets": TRIGGER_NODE} if rng.random() < 0.6 else {}
         gaps = {"interval": _ms(lasts * between(rng, 0.3, 3))} if rng.random() < 0.5 else {}
-        when = {"when": rng.choice(moments_of(built)), "after": serialize_duration(after)}
-        return {**when, "for": _ms(lasts), **there, **gaps}
+        when = {
+            "trigger": rng.choice(moments_of(built)),
+            "trigger_delay": serialize_duration(after),
+        }
+        return {**when, "duration": _ms(lasts), **there, **gaps}
 
     def _span(self, low: float, high: float) -> float:
         """A time from `low` to about `high` ms, often next to one of the system's own."""

@@ -27,14 +27,20 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.fault_intervals import LEADING
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos, duration, serialize_duration
 from weaklink.harness.contracts.checker import Result
-from weaklink.harness.faults.triggers import OF_PROGRAMS, moments, verb_of
+from weaklink.harness.faults.triggers import OF_PROGRAMS, SCHEDULE_KEYS, moments, verb_of
 from weaklink.harness.fuzz import STEADY
 from weaklink.harness.fuzz.boundary_values import thresholds
 from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
-from weaklink.harness.plan.option_parsers import SCHEDULE
-from weaklink.harness.plan.schema import NOTHING, Listed, Named, Plan, Witnesses, package_names
+from weaklink.harness.plan.schema import (
+    NOTHING,
+    Listed,
+    Named,
+    Plan,
+    Witnesses,
+    package_names,
+)
 from weaklink.harness.runner import build
 
 SHORTEST = SECOND // 2
@@ -373,7 +379,11 @@ def _joined(run: Failed, misses: int, rng: Random) -> Plan | None:
         return None
     long = Named(
         one.name,
-        {**one.options, "at": serialize_duration(begin), "for": serialize_duration(end - begin)},
+        {
+            **one.options,
+            "at": serialize_duration(begin),
+            "duration": serialize_duration(end - begin),
+        },
     )
     rest = [fault for fault in faults if fault not in parts]
     return replace(run.plan, nemesis=tuple(sorted((*rest, long), key=_begins)))
@@ -446,11 +456,11 @@ def _end(run: Failed) -> Nanos:
 
 
 def _begins(fault: Named) -> Nanos:
-    return duration(fault.options.get("at", fault.options.get("from", 0)))
+    return duration(fault.options.get("at", fault.options.get("not_before", 0)))
 
 
 def _ends(fault: Named) -> Nanos:
-    return _begins(fault) + duration(fault.options.get("for", 0))
+    return _begins(fault) + duration(fault.options.get("duration", 0))
 
 
 def _in_ms(time: Nanos) -> Nanos:
@@ -470,13 +480,13 @@ def _retimed(plan: Plan, new: Callable[[Nanos], Nanos]) -> Plan:
 
     def moved(fault: Named) -> Named:
         at = new(_begins(fault))
-        if "from" in fault.options:
-            return Named(fault.name, {**fault.options, "from": serialize_duration(at)})
+        if "not_before" in fault.options:
+            return Named(fault.name, {**fault.options, "not_before": serialize_duration(at)})
         if "at" not in fault.options:
             return fault
         lasts = (
-            {"for": serialize_duration(max(MS, new(_ends(fault)) - at))}
-            if "for" in fault.options
+            {"duration": serialize_duration(max(MS, new(_ends(fault)) - at))}
+            if "duration" in fault.options
             else {}
         )
         return Named(fault.name, {**fault.options, "at": serialize_duration(at), **lasts})
@@ -569,9 +579,9 @@ def _fault(
     entry: Named, lasted: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
 ) -> tuple[Nanos, Named]:
     asked, done, targets = lasted
-    times = {"at": serialize_duration(asked), "for": serialize_duration(max(1, end - done))}
-    kept = {k: v for k, v in entry.options.items() if k not in SCHEDULE | {"targets"}}
-    return asked, Named(entry.name, kept | targets | ({} if "from" in targets else times))
+    times = {"at": serialize_duration(asked), "duration": serialize_duration(max(1, end - done))}
+    kept = {k: v for k, v in entry.options.items() if k not in SCHEDULE_KEYS | {"targets"}}
+    return asked, Named(entry.name, kept | targets | ({} if "not_before" in targets else times))
 
 
 def _same_moment(entry: Named, came: Nanos | None) -> dict[str, Any]:
@@ -579,10 +589,14 @@ def _same_moment(entry: Named, came: Nanos | None) -> dict[str, Any]:
     fixed time falls between two lines of a program."""
     if came is None or not any(verb_of(one) in OF_PROGRAMS for one in moments(entry.options)):
         return {}
-    kept = {name: it for name, it in entry.options.items() if name in ("when", "after", "for")}
+    kept = {
+        name: it
+        for name, it in entry.options.items()
+        if name in ("trigger", "trigger_delay", "duration")
+    }
     return {
         **kept,
-        "from": serialize_duration(max(0, came - US)),
+        "not_before": serialize_duration(max(0, came - US)),
     }  # it may come a nanosecond sooner
 
 

@@ -10,7 +10,6 @@ from weaklink.harness.base.durations import MS, Nanos, duration
 from weaklink.harness.base.errors import nearest
 
 Options = Mapping[str, Any]
-SCHEDULE = frozenset({"interval", "at", "for", "every", "when", "after", "from"})  # of a fault
 MOST = 100_000  # that a workload may have of anything
 
 

@@ -13,6 +13,7 @@ from msgspec import UNSET, Struct, to_builtins
 from msgspec.structs import asdict, fields
 
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.contracts.nemesis import history_name
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.history.op import Op, invoke
 
@@ -141,7 +142,7 @@ class Plan(Struct, frozen=True, dict=True):
 def package_names(plan: Plan) -> tuple[str, ...]:
     """What each fault of the plan is called in its history: its name, with its place in the plan
     where several have that name."""
-    faults = [fault.name for fault in plan.nemesis]
+    faults = [history_name(fault.name) for fault in plan.nemesis]
     number = Counter(faults)
     return tuple(
         name.rpartition(":")[2] + (f"-{place}" if number[name] > 1 else "")

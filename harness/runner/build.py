@@ -698,12 +698,14 @@ def system_name(plan: Plan) -> str:
 def _package(plan: Plan, fault: Named, place: int, name: str) -> Package:
     """The package of the fault at this place in the plan; raises UserError for an unknown fault or
     option."""
-    from weaklink.nemesis import REGISTRY, own_fault
+    from weaklink.nemesis import REGISTRY
+    from weaklink.nemesis.custom import build_custom_package
+    from weaklink.nemesis.package import build_package
 
     if is_own(fault.name):
-        make = own_fault(_own(f"fault {fault.name!r}", fault.name))
+        make = partial(build_custom_package, _own(f"fault {fault.name!r}", fault.name))
     elif fault.name in REGISTRY:
-        make = REGISTRY[fault.name]
+        make = partial(build_package, REGISTRY[fault.name])
     else:
         raise UserError(f"unknown fault {fault.name!r}: {nearest(fault.name, set(REGISTRY))}")
     try:
@@ -836,7 +838,7 @@ def _checkers(
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults"] = Faults(kinds, must=bool(plan.require.faults))
     # Where nobody is told whose disk was lost, most may have lost theirs: then it is right to stop.
-    may_stop = any(fault.options.get("announced") is False for fault in plan.nemesis)
+    may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
     recovery = None if may_stop else plan.recovery
     available = Availability(recovery=recovery, clients=Clients(nodes, plan.concurrency))
     checkers.setdefault("availability", available)  # a workload may have its own

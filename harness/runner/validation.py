@@ -21,12 +21,13 @@ from weaklink.harness.contracts.external_system import (
     SupportsQueries,
 )
 from weaklink.harness.contracts.nemesis import (
-    EXPENDABLE,
     OF_PROGRAMS,
     OWN_FAULT,
+    QUORUM_SAFE,
     ROLES,
     Nemesis,
     Save,
+    history_name,
     kind_of,
 )
 from weaklink.harness.contracts.properties import PYTHON, Promise
@@ -48,7 +49,7 @@ def fault_kind(fault: str) -> str:
     if is_own(fault):
         return OWN_FAULT
     kind = kind_of(fault)
-    return "packet" if fault == "slow" else fault if kind is None else kind.name
+    return "packet" if fault == "slow" else history_name(fault) if kind is None else kind.name
 
 
 def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
@@ -174,7 +175,7 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
                 yield f"{field}.{option}", f"there is no node {name!r}: {nearest(name, known)}"
     for moment in moments(fault.options):
         if why := why_never(moment, system):
-            yield f"{field}.when", why
+            yield f"{field}.trigger", why
     yield from _of_targets(field, fault, nemesis, system)
 
 
@@ -209,8 +210,8 @@ def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> M
         if word in ROLES and word not in roles:
             yield there, f"{name} has no {word}; its roles: {', '.join(sorted(roles)) or 'none'}"
         others = [node for node in known if node not in nodes]
-        if word == EXPENDABLE and len(nodes) < 3:
-            yield there, "no node is expendable: that takes 3 nodes or more"
+        if word == QUORUM_SAFE and len(nodes) < 3:
+            yield there, "`quorum-safe` requires at least 3 nodes"
         elif cuts and place < len(drawn) and not is_cut(word, nodes, others):
             yield there, f"{word!r} cuts nothing: there is nobody on the other side"
 

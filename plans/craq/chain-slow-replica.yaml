@@ -5,7 +5,7 @@ description: >
 system: {name: craq, apportioned: false}
 workload: {name: register, keys: 20}
 nemesis:
-  - {fault: packet, targets: middle, delay: 50ms, jitter: 10ms, at: 5s, for: 10s}
+  - {fault: packet, targets: middle, delay: 50ms, jitter: 10ms, at: 5s, duration: 10s}
 time_limit: 20s
 concurrency: 9
 rate: 100

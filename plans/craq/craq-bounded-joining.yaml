@@ -6,8 +6,8 @@ system: {name: craq, join: middle}
 nodes: 4
 workload: {name: kv, keys: 3, spread: true, read_mode: bounded, bound: 100ms}
 nemesis:
-  - {fault: kill, targets: [middle, one, head, tail], at: 1s, for: 1s, every: 2500ms}
-  - {fault: slow, targets: all, delay: 50ms, jitter: 20ms, clients: false, at: 500ms, for: 9s, every: 10s}
+  - {fault: kill, targets: [middle, one, head, tail], at: 1s, duration: 1s, every: 2500ms}
+  - {fault: slow, targets: all, delay: 50ms, jitter: 20ms, clients: false, at: 500ms, duration: 9s, every: 10s}
 time_limit: 20s
 concurrency: 16
 rate: 200

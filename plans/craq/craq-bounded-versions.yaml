@@ -5,9 +5,9 @@ description: >
 system: craq
 workload: {name: kv, keys: 3, spread: true, read_mode: bounded, bound_versions: 2}
 nemesis:
-  - {fault: slow, targets: [tail, middle], delay: 60ms, jitter: 30ms, clients: false, at: 1s, for: 5s, every: 7s}
-  - {fault: partition, targets: [one, tail, middle], at: 3s, for: 3s, every: 8s}
-  - {fault: kill, targets: [head, tail, one], at: 6s, for: 2s, every: 6s}
+  - {fault: slow, targets: [tail, middle], delay: 60ms, jitter: 30ms, clients: false, at: 1s, duration: 5s, every: 7s}
+  - {fault: partition, targets: [one, tail, middle], at: 3s, duration: 3s, every: 8s}
+  - {fault: kill, targets: [head, tail, one], at: 6s, duration: 2s, every: 6s}
 time_limit: 20s
 concurrency: 12
 rate: 150

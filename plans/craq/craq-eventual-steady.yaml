@@ -7,9 +7,9 @@ system: {name: craq, join: middle}
 nodes: 4
 workload: {name: kv, keys: 3, spread: true, read_mode: eventual, cas_share: 0}
 nemesis:
-  - {fault: kill, targets: [one, middle, head, tail], at: 1s, for: 150ms, every: 1s}
+  - {fault: kill, targets: [one, middle, head, tail], at: 1s, duration: 150ms, every: 1s}
   - {fault: kill, wipe: true, targets: [middle, head, tail], interval: 2s}
-  - {fault: slow, targets: all, delay: 40ms, jitter: 30ms, clients: false, at: 1s, for: 5s, every: 6s}
+  - {fault: slow, targets: all, delay: 40ms, jitter: 30ms, clients: false, at: 1s, duration: 5s, every: 6s}
   - {fault: partition, targets: [one, tail, middle], interval: 4s}
 time_limit: 24s
 concurrency: 12

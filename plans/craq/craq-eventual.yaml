@@ -7,7 +7,7 @@ description: >
 system: {name: craq, read_mode: eventual}
 workload: {name: register, keys: 3, spread: true}
 nemesis:
-  - {fault: partition, targets: [one, tail, middle], at: 2s, for: 4s, every: 8s}
+  - {fault: partition, targets: [one, tail, middle], at: 2s, duration: 4s, every: 8s}
 time_limit: 16s
 concurrency: 10
 rate: 100

@@ -6,8 +6,8 @@ description: >
 system: {name: craq, managers: 1, ensemble: 0, lease: 1500ms}
 workload: {name: register, keys: 2, spread: true}
 nemesis:
-  - {fault: partition, targets: [tail, middle, head], at: 1900ms, for: 3s, every: 6s}
-  - {fault: kill, targets: manager, at: 2s, for: 200ms, every: 6s}
+  - {fault: partition, targets: [tail, middle, head], at: 1900ms, duration: 3s, every: 6s}
+  - {fault: kill, targets: manager, at: 2s, duration: 200ms, every: 6s}
 time_limit: 20s
 concurrency: 12
 rate: 100

@@ -7,7 +7,7 @@ system: {name: craq, chains: 2, timeout: 500ms}    # a change that nobody can ma
 nodes: 6
 workload: {name: cas-register, keys: 6}
 nemesis:
-  - {fault: member, targets: [one, head, tail, minority], interval: 1500ms}
+  - {fault: membership, targets: [one, head, tail, minority], interval: 1500ms}
   - {fault: kill, targets: [head, tail, middle, one], interval: 3s}
   - {fault: partition, targets: [manager, one], interval: 4s}
 time_limit: 26s

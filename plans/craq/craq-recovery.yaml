@@ -6,7 +6,7 @@ description: >
 system: craq
 workload: {name: register, keys: 200, read_share: 0.9}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail], at: 3s, for: 2s, every: 5s}
+  - {fault: kill, targets: [head, middle, tail], at: 3s, duration: 2s, every: 5s}
 time_limit: 32s
 concurrency: 20
 rate: 200

@@ -5,8 +5,8 @@ description: >
 system: {name: craq, timeout: 500ms}
 workload: {name: register, keys: 3, readers: {node: n3, threads: 4}}
 nemesis:
-  - {fault: partition, targets: n3, at: 2s, for: 1500ms, every: 5s}
-  - {fault: member, targets: n3, at: 2050ms, for: 2s, every: 5s}
+  - {fault: partition, targets: n3, at: 2s, duration: 1500ms, every: 5s}
+  - {fault: membership, targets: n3, at: 2050ms, duration: 2s, every: 5s}
 time_limit: 24s
 concurrency: 12
 rate: 300

@@ -7,7 +7,7 @@ system: {name: craq, chains: 2, spares: 1, join: middle}
 nodes: 7
 workload: {name: kv, keys: 6, spread: true, read_mode: bounded, bound: 500ms}
 nemesis:
-  - {fault: move, slots: 16, interval: 500ms}
+  - {fault: move-shards, slots: 16, interval: 500ms}
   - {fault: partition, targets: [one, one-way, manager, majorities-ring, leader], interval: 3s}
   - {fault: kill, targets: [head, tail, middle, manager, leader, one], interval: 2500ms}
   - {fault: pause, targets: [one, manager, tail, head], interval: 2s}

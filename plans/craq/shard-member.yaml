@@ -6,8 +6,8 @@ system: {name: craq, chains: 3, spares: 2, timeout: 700ms}
 nodes: 9
 workload: {name: append, keys: 15}
 nemesis:
-  - {fault: move, shards: 3, slots: 10, interval: 500ms}
-  - {fault: member, targets: [one, head, tail], min_members: 4, interval: 2s}
+  - {fault: move-shards, shards: 3, slots: 10, interval: 500ms}
+  - {fault: membership, targets: [one, head, tail], min_members: 4, interval: 2s}
   - {fault: kill, targets: [head, tail, middle, one], interval: 2500ms}
   - {fault: pause, targets: [head, one, manager], interval: 3s}
   - {fault: partition, targets: [one, manager, head], interval: 3s}

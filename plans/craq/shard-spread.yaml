@@ -6,7 +6,7 @@ system: {name: craq, chains: 3}
 nodes: 9
 workload: {name: register, keys: 8, spread: true, read_share: 0.7}
 nemesis:
-  - {fault: move, shards: 3, slots: 16, interval: 250ms}
+  - {fault: move-shards, shards: 3, slots: 16, interval: 250ms}
   - {fault: packet, targets: [middle, tail, head], delay: 40ms, jitter: 30ms, interval: 1500ms}
 time_limit: 20s
 concurrency: 15

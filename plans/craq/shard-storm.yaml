@@ -6,7 +6,7 @@ system: {name: craq, chains: 2, spares: 1, timeout: 1s}
 nodes: 7
 workload: {name: cas-register, keys: 10}
 nemesis:
-  - {fault: move, slots: 12, interval: 500ms}
+  - {fault: move-shards, slots: 12, interval: 500ms}
   - {fault: partition, targets: [one, one-way, manager, majorities-ring, head, minority, leader], interval: 2500ms}
   - {fault: kill, targets: [head, tail, middle, manager, one, leader], interval: 2s}
   - {fault: pause, targets: [head, one, manager, tail], interval: 2500ms}

@@ -6,9 +6,9 @@ system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
 workload: {name: append, keys: 9, most_parts: 3}
 nemesis:
-  - {fault: slow, targets: all, delay: 20ms, jitter: 10ms, clients: false, at: 1s, for: 18s, every: 30s}
-  - {fault: partition, targets: {n2: [n1]}, at: 3s, for: 1500ms, every: 4s}
-  - {fault: kill, targets: n1, at: 3100ms, for: 2s, every: 4s}
+  - {fault: slow, targets: all, delay: 20ms, jitter: 10ms, clients: false, at: 1s, duration: 18s, every: 30s}
+  - {fault: partition, targets: {n2: [n1]}, at: 3s, duration: 1500ms, every: 4s}
+  - {fault: kill, targets: n1, at: 3100ms, duration: 2s, every: 4s}
 time_limit: 20s
 concurrency: 16
 rate: 150

@@ -6,7 +6,7 @@ system: {name: craq, chains: 2}
 nodes: 6
 workload: {name: append, keys: 12}
 nemesis:
-  - {fault: move, slots: 16, interval: 400ms}
+  - {fault: move-shards, slots: 16, interval: 400ms}
   - {fault: packet, targets: [all, head, tail], delay: 15ms, jitter: 10ms, loss: 0.05, duplicate: 0.1, interval: 2s}
   - {fault: kill, targets: [head, tail, one], interval: 3s}
 time_limit: 20s

@@ -7,9 +7,9 @@ system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: partition, targets: [leader, one, one-way], at: 2s, for: 4s, every: 12s}
-  - {fault: kill, targets: [leader, one], at: 7s, for: 3s, every: 12s}
-  - {fault: pause, targets: [leader, one], at: 11s, for: 2s, every: 12s}
+  - {fault: partition, targets: [leader, one, one-way], at: 2s, duration: 4s, every: 12s}
+  - {fault: kill, targets: [leader, one], at: 7s, duration: 3s, every: 12s}
+  - {fault: pause, targets: [leader, one], at: 11s, duration: 2s, every: 12s}
 time_limit: 26s
 concurrency: 10
 rate: 100

@@ -6,7 +6,7 @@ system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: fill-disk, targets: [leader, one, all], at: 2s, for: 3s, every: 6s}
+  - {fault: fill-disk, targets: [leader, one, all], at: 2s, duration: 3s, every: 6s}
 time_limit: 20s
 concurrency: 10
 rate: 100

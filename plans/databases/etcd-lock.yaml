@@ -9,7 +9,7 @@ system: {name: etcd, timeout: 10s, patience: 15s, lease: 2}
 driver: live
 workload: {name: lease-lock, keys: 8, hold: 300ms}
 nemesis:
-  - {fault: pause, targets: follower, at: 2s, for: 6s, every: 9s}
+  - {fault: pause, targets: follower, at: 2s, duration: 6s, every: 9s}
 time_limit: 37s
 concurrency: 24
 recovery: 6s

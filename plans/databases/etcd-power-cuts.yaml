@@ -7,8 +7,8 @@ system: etcd
 driver: live
 workload: {name: register, keys: 5, read_share: 0.2}
 nemesis:
-  - {fault: slow-disk, targets: all, delay: 400ms, at: 2s, for: 1s, every: 4s}
-  - {fault: torn-write, targets: [all, majority], at: 2300ms, for: 200ms, every: 4s}
+  - {fault: slow-disk, targets: all, delay: 400ms, at: 2s, duration: 1s, every: 4s}
+  - {fault: torn-write, targets: [all, majority], at: 2300ms, duration: 200ms, every: 4s}
 time_limit: 22s
 concurrency: 10
 rate: 200

@@ -9,7 +9,7 @@ system: etcd
 driver: live
 workload: {name: register, keys: 5}
 nemesis:
-  - {fault: restore, targets: leader, at: 3s, for: 4s}
+  - {fault: restore, targets: leader, at: 3s, duration: 4s}
 time_limit: 14s
 concurrency: 10
 rate: 100

@@ -9,7 +9,7 @@ system: patroni
 driver: live
 workload: {name: set, keys: 1}
 nemesis:
-  - {fault: partition, targets: leader, at: 3s, for: 28s}
+  - {fault: partition, targets: leader, at: 3s, duration: 28s}
 time_limit: 34s
 concurrency: 6
 rate: 50

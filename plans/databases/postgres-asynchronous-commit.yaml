@@ -9,7 +9,7 @@ driver: live
 nodes: 1
 workload: set
 nemesis:
-  - {fault: kill, targets: n1, at: 2s, for: 300ms, every: 3s}
+  - {fault: kill, targets: n1, at: 2s, duration: 300ms, every: 3s}
 time_limit: 14s
 concurrency: 6
 rate: 200

@@ -9,7 +9,7 @@ driver: live
 nodes: 1
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: fill-disk, targets: n1, at: 2s, for: 2s, every: 4s}
+  - {fault: fill-disk, targets: n1, at: 2s, duration: 2s, every: 4s}
 time_limit: 12s
 concurrency: 10
 rate: 100

@@ -10,7 +10,7 @@ driver: live
 workload: {name: register, keys: 3, read_mode: sync, readers: {node: leader, threads: 3}}
 checkers: [zookeeper]
 nemesis:
-  - {fault: pause, targets: leader, at: 2s, for: 6s, every: 10s}
+  - {fault: pause, targets: leader, at: 2s, duration: 6s, every: 10s}
 time_limit: 30s
 concurrency: 9
 rate: 100

@@ -7,9 +7,9 @@ system: craq
 workload: {name: register, keys: 5, readers: {node: n3, threads: 3}}
 
 nemesis:                       # the same faults in demo-zookeeper and demo-craq
-  - {fault: partition, targets: [n3], at: 1s, for: 7s}
-  - {fault: packet, targets: [n2], delay: 30ms, jitter: 10ms, at: 6s, for: 6s}
-  - {fault: kill, targets: [n1], at: 14s, for: 3s}
+  - {fault: partition, targets: [n3], at: 1s, duration: 7s}
+  - {fault: packet, targets: [n2], delay: 30ms, jitter: 10ms, at: 6s, duration: 6s}
+  - {fault: kill, targets: [n1], at: 14s, duration: 3s}
 time_limit: 20s
 concurrency: 9
 rate: 150

@@ -6,8 +6,8 @@ description: >
 system: craq
 workload: {name: register, keys: 2, readers: {node: n3, threads: 4}}
 nemesis:
-  - {fault: bump-clock, targets: n3, by: -5s, at: 1s, for: 4s, every: 6s}
-  - {fault: partition, targets: n3, at: 2s, for: 2s, every: 6s}
+  - {fault: bump-clock, targets: n3, delta: -5s, at: 1s, duration: 4s, every: 6s}
+  - {fault: partition, targets: n3, at: 2s, duration: 2s, every: 6s}
 time_limit: 20s
 concurrency: 10
 rate: 100

@@ -6,8 +6,8 @@ description: >
 system: {name: raft, read_mode: index}
 workload: {name: kv, keys: 2, kinds: [register], spread: true}
 nemesis:
-  - {fault: partition, targets: leader, at: 1s, for: 2s, every: 5s}
-  - {fault: bump-clock, targets: leader, by: -3s, jitter: 1s, at: 1100ms, for: 3s, every: 5s}
+  - {fault: partition, targets: leader, at: 1s, duration: 2s, every: 5s}
+  - {fault: bump-clock, targets: leader, delta: -3s, jitter: 1s, at: 1100ms, duration: 3s, every: 5s}
   - {fault: bump-clock, targets: [one, minority], interval: 2s}
   - {fault: strobe-clock, targets: [one, all], interval: 3s}
 time_limit: 20s

@@ -6,7 +6,7 @@ description: >
 system: zookeeper
 workload: {name: tree, closes: 0.08}
 nemesis:
-  - {fault: slow-disk, targets: all, delay: 20ms, at: 500ms, for: 18s}
+  - {fault: slow-disk, targets: all, delay: 20ms, at: 500ms, duration: 18s}
   - {fault: torn-write, targets: [all, one, leader], interval: 2s}
 time_limit: 20s
 concurrency: 10

@@ -13,7 +13,7 @@ system:
 driver: live
 nodes: 1
 workload: {name: register, keys: 3}
-nemesis: {fault: pause, targets: n1, at: 2s, for: 500ms, every: 3s}
+nemesis: {fault: pause, targets: n1, at: 2s, duration: 500ms, every: 3s}
 time_limit: 16s
 rate: 30
 concurrency: 4

@@ -16,7 +16,7 @@ driver: live
 nodes: 1
 workload: {name: register, keys: 3}
 nemesis:
-  - {fault: lose-unsynced, targets: n1, at: 3s, for: 500ms, every: 4s}
+  - {fault: lose-unsynced, targets: n1, at: 3s, duration: 500ms, every: 4s}
 time_limit: 14s
 rate: 50
 concurrency: 5

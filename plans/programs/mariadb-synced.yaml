@@ -16,7 +16,7 @@ driver: live
 nodes: 1
 workload: {name: register, keys: 3}
 nemesis:
-  - {fault: lose-unsynced, targets: n1, at: 3s, for: 500ms, every: 6s}
+  - {fault: lose-unsynced, targets: n1, at: 3s, duration: 500ms, every: 6s}
 time_limit: 16s
 concurrency: 5
 rate: 50

@@ -13,7 +13,7 @@ driver: live
 nodes: 1
 workload: {name: register, keys: 20}
 nemesis:
-  - {fault: kill, targets: n1, at: 3s, for: 500ms, every: 4s}
+  - {fault: kill, targets: n1, at: 3s, duration: 500ms, every: 4s}
 time_limit: 12s
 concurrency: 5
 rate: 100

@@ -40,7 +40,7 @@ system:
 driver: live
 workload: register
 nemesis:
-  - {fault: partition, targets: expendable, interval: 3s}
+  - {fault: partition, targets: quorum-safe, interval: 3s}
 time_limit: 12s
 rate: 50
 expect: {linearizable: invalid}

@@ -40,6 +40,6 @@ system:
 driver: live
 workload: register
 nemesis:
-  - {fault: partition, targets: expendable, interval: 3s}
+  - {fault: partition, targets: quorum-safe, interval: 3s}
 time_limit: 12s
 rate: 50

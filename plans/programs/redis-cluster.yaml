@@ -16,7 +16,7 @@ driver: live
 nodes: 6
 workload: {name: register, keys: 12}
 nemesis:
-  - {fault: partition, targets: n1, at: 5s, for: 5s}
+  - {fault: partition, targets: n1, at: 5s, duration: 5s}
 time_limit: 14s
 rate: 200
 expect: {linearizable: invalid}

@@ -6,7 +6,7 @@ system: {name: raft, read_mode: lease, heartbeat: 100ms, timeout: 1s}
 nodes: 5
 workload: {name: kv, keys: 2, kinds: [register], spread: true}
 nemesis:
-  - {fault: member, targets: leader, interval: 300ms}
+  - {fault: membership, targets: leader, interval: 300ms}
   - {fault: packet, targets: leader, delay: 20ms, jitter: 20ms, interval: 2s}
 time_limit: 24s
 concurrency: 20

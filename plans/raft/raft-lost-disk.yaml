@@ -7,7 +7,7 @@ system: {name: raft, snapshot_every: 100}
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, wipe: true, announced: false, targets: [one, leader], interval: 500ms}
+  - {fault: kill, wipe: true, silent_wipe: true, targets: [one, leader], interval: 500ms}
   - {fault: partition, targets: [minority-third, one], interval: 700ms}
 time_limit: 24s
 concurrency: 10

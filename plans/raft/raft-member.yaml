@@ -7,7 +7,7 @@ system: {name: raft, snapshot_every: 100, timeout: 300ms}    # a change that nob
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: member, targets: [minority, one, leader], interval: 400ms}
+  - {fault: membership, targets: [minority, one, leader], interval: 400ms}
   - {fault: partition, targets: [majority, minority, leader], interval: 600ms}
   - {fault: kill, targets: [leader, one], interval: 2s}
 time_limit: 24s

@@ -7,9 +7,9 @@ system: {name: raft, election_timeout: 150ms, heartbeat: 50ms}
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, targets: one, at: 500ms, for: 5ms, every: 100ms}
-  - {fault: kill, targets: leader, at: 700ms, for: 400ms, every: 1s}
-  - {fault: packet, targets: all, delay: 60ms, jitter: 60ms, at: 1s, for: 4s, every: 5s}
+  - {fault: kill, targets: one, at: 500ms, duration: 5ms, every: 100ms}
+  - {fault: kill, targets: leader, at: 700ms, duration: 400ms, every: 1s}
+  - {fault: packet, targets: all, delay: 60ms, jitter: 60ms, at: 1s, duration: 4s, every: 5s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -8,7 +8,7 @@ system: {name: raft, read_mode: lease, election_timeout: 250ms, heartbeat: 120ms
 workload: {name: kv, keys: 1, kinds: [register], cas_share: 0, read_share: 0.99, spread: true}
 nemesis:
   - {fault: partition, targets: [{n1: [n2], n2: [n1]}, {n2: [n3], n3: [n2]}, {n1: [n3], n3: [n1]}], interval: 700ms}
-  - {fault: kill, targets: follower, at: 300ms, for: 2ms, every: 410ms}
+  - {fault: kill, targets: follower, at: 300ms, duration: 2ms, every: 410ms}
 time_limit: 24s
 concurrency: 24
 rate: 300

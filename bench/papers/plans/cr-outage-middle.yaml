@@ -5,7 +5,7 @@ description: >
 system: {name: craq, apportioned: false, managers: 1, ensemble: 0}
 workload: {name: register, keys: 20, read_share: 0.2}
 nemesis:
-  - {fault: kill, targets: middle, at: 4s, for: 6s}
+  - {fault: kill, targets: middle, at: 4s, duration: 6s}
 time_limit: 12s
 concurrency: 20
 rate: 400

@@ -6,7 +6,7 @@ description: >
 system: {name: craq, managers: 1, ensemble: 0, timeout: 2s}
 workload: {name: load, keys: 500, writers: 8, write_rate: 100}
 nemesis:
-  - {fault: kill, targets: n2, at: 2s, for: 2s}
+  - {fault: kill, targets: n2, at: 2s, duration: 2s}
 concurrency: 98
 time_limit: 6s
 recovery: 0s

@@ -6,7 +6,7 @@ system: {name: zookeeper, keep_log: true}
 nodes: 5
 workload: {name: tree, read_share: 0.7, multis: 0, closes: 0, watches: 0, syncs: 0.03, spread: 0}
 nemesis:
-  - {fault: kill, targets: [follower, leader], at: 3s, for: 3s, every: 7s}
+  - {fault: kill, targets: [follower, leader], at: 3s, duration: 3s, every: 7s}
 driver: live
 time_limit: 16500ms
 recovery: 2s

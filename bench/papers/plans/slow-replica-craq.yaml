@@ -4,7 +4,7 @@ description: >
 system: craq
 workload: {name: register, keys: 20, read_share: 0.3}
 nemesis:
-  - {fault: packet, targets: middle, delay: 50ms, at: 5s, for: 10s, clients: false}
+  - {fault: packet, targets: middle, delay: 50ms, at: 5s, duration: 10s, clients: false}
 time_limit: 20s
 concurrency: 10
 rate: 60

@@ -5,7 +5,7 @@ description: >
 system: {name: zookeeper, timeout: 4s, session_timeout: 3s, election_timeout: 80ms, heartbeat: 15ms, snapshot_every: 0}
 workload: {name: load, keys: 20, read_share: 0.9}
 nemesis:
-  - {fault: kill, targets: [follower, leader], at: 1s, for: 1s, every: 2s}
+  - {fault: kill, targets: [follower, leader], at: 1s, duration: 1s, every: 2s}
 nodes: 5
 concurrency: 20n
 time_limit: 5s

@@ -74,8 +74,8 @@ PAUSE = """\
   - {fault: pause, targets: one, interval: 4s}
   # When it is killed, it forgets what it had acknowledged. If it should remember, kill it, too:
   # - {fault: kill, targets: one, interval: 4s}"""
-KILL = "  - {fault: kill, targets: expendable, interval: 4s}  # the others stay a majority"
-PART = "  - {fault: partition, targets: expendable, interval: 4s}"
+KILL = "  - {fault: kill, targets: quorum-safe, interval: 4s}  # the others stay a majority"
+PART = "  - {fault: partition, targets: quorum-safe, interval: 4s}"
 LED = "require: {reads_per_node: 0}  # a leader answers for all\n"
 UNKNOWN_CLIENT = """\
 client:

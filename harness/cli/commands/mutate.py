@@ -109,7 +109,7 @@ def briefly(name: str, flags: Flags) -> None:
     (plan,) = load.load_all([name], flags, to_run=True)
     faults = [
         fault
-        if fault.options.keys() & {"at", "when"}
+        if fault.options.keys() & {"at", "trigger"}
         else Named(fault.name, {**fault.options, "interval": OFTEN})
         for fault in plan.nemesis
     ]

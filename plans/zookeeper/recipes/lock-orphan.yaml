@@ -6,7 +6,7 @@ description: >
 system: zookeeper
 workload: {name: lock, keys: 5, session: 20s}
 nemesis:
-  - {fault: packet, loss: 0.7, at: 4s, for: 4s, every: 24s}
+  - {fault: packet, loss: 0.7, at: 4s, duration: 4s, every: 24s}
 time_limit: 40s
 concurrency: 10
 rate: 45

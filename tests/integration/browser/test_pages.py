@@ -14,7 +14,7 @@ from weaklink.harness.runner.run_options import RunOptions
 
 pytestmark = [pytest.mark.real, pytest.mark.ci]
 
-CUT = {"fault": "partition", "targets": ["n1"], "at": "1s", "for": "2s"}
+CUT = {"fault": "partition", "targets": ["n1"], "at": "1s", "duration": "2s"}
 BRIEF = {"time_limit": "4s", "rate": 40, "concurrency": 6, "nemesis": CUT}
 PLANS: dict[str, dict[str, Any]] = {
     "register": {

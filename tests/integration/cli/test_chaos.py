@@ -26,7 +26,7 @@ from weaklink.harness.store.triage import morning
 PLAN = (
     "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 90\n"
 )
-CUT = "nodes: 2\nnemesis: [{fault: partition, targets: [n1], at: 1s, for: 6s}]\n"
+CUT = "nodes: 2\nnemesis: [{fault: partition, targets: [n1], at: 1s, duration: 6s}]\n"
 
 Output = pytest.CaptureFixture[str]
 

@@ -55,7 +55,7 @@ system: toy
 nodes: 2
 workload: {name: register, keys: 3}
 nemesis:
-  - {fault: partition, targets: [n1], at: 2s, for: 6s}
+  - {fault: partition, targets: [n1], at: 2s, duration: 6s}
 time_limit: 10s
 recovery: 2s
 concurrency: 6

@@ -90,7 +90,7 @@ def test_commands_workers_replays_and_the_library_agree():
 @pytest.mark.ci
 @pytest.mark.parametrize("campaign", ["explore", "chaos"])
 def test_campaigns_agree_too(campaign: str):
-    kill = {"fault": "kill", "targets": "n1", "at": "300ms", "for": "50ms", "every": "300ms"}
+    kill = {"fault": "kill", "targets": "n1", "at": "300ms", "duration": "50ms", "every": "300ms"}
     Path("lossy.yaml").write_text(repr({**PLAN, "nemesis": [kill]}))  # only failures are kept
     for it in "12":
         options = "--seed", "0", "--budget", "0s", "--jobs", it, "--results", it

@@ -12,7 +12,7 @@ from weaklink.harness.cli.main import main
 PLAN = """\
 system: raft
 workload: {{name: load, read_share: {reads}}}
-nemesis: [{{fault: kill, targets: {targets}, at: 2s, for: 1s}}]
+nemesis: [{{fault: kill, targets: {targets}, at: 2s, duration: 1s}}]
 require: {{ok: 0, reads_per_node: 0, during_faults: 0}}
 time_limit: 5s
 rate: 60

@@ -41,25 +41,25 @@ workload: {name: append, keys: 8}
     "managers": """
 system: "shop:store"
 workload: {name: register, keys: 5}
-nemesis: [{fault: partition, targets: [{m1: [n3], m2: [n1]}], at: 1s, for: 3s}]
+nemesis: [{fault: partition, targets: [{m1: [n3], m2: [n1]}], at: 1s, duration: 3s}]
 """,
     "moves": """
 system: {name: "shop:store", chains: 2}
 nodes: 6
 workload: {name: register, keys: 12}
 nemesis:
-  - {fault: move, slots: 16, interval: 300ms}
-  - {fault: packet, targets: all, delay: 10ms, jitter: 10ms, at: 0s, for: 4s}
+  - {fault: move-shards, slots: 16, interval: 300ms}
+  - {fault: packet, targets: all, delay: 10ms, jitter: 10ms, at: 0s, duration: 4s}
 """,
     "bounded": """
 system: "shop:store"
 workload: {name: kv, keys: 3, spread: true, read_mode: bounded, bound: 500ms}
-nemesis: [{fault: partition, targets: middle, at: 1s, for: 3s}]
+nemesis: [{fault: partition, targets: middle, at: 1s, duration: 3s}]
 """,
     "lossy": """
 system: "shop:store"
 workload: {name: register, keys: 5}
-nemesis: [{fault: packet, targets: all, loss: 0.1, at: 0s, for: 4s}]
+nemesis: [{fault: packet, targets: all, loss: 0.1, at: 0s, duration: 4s}]
 """,
 }
 EVERY_PLAN = "time_limit: 5s\nconcurrency: 10\nrate: 100\n"

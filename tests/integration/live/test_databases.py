@@ -248,7 +248,7 @@ def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
     tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(infrastructure, "why_not_as_local", lambda: "the kernel says no")
-    parted = changed(tiny, nodes=2, nemesis=(Named("partition", {"at": "0s", "for": "1s"}),))
+    parted = changed(tiny, nodes=2, nemesis=(Named("partition", {"at": "0s", "duration": "1s"}),))
     assert not build.validate(parted)
     with pytest.raises(
         InfrastructureError, match=r"nodes cannot have networks of their own: the kernel sa"

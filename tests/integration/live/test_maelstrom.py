@@ -160,7 +160,7 @@ for line in sys.stdin:
 
 
 def test_killed_program_finds_its_folder_as_it_was(tmp_path: Path) -> None:
-    kills = Named("kill", {"at": "1s", "for": "500ms", "targets": ["n1"]})
+    kills = Named("kill", {"at": "1s", "duration": "500ms", "targets": ["n1"]})
     outcome = run(tmp_path, script(tmp_path, COUNTING), nodes=2, nemesis=(kills,))
     assert not wrong(outcome)
     assert outcome.folder is not None

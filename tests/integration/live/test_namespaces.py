@@ -228,7 +228,7 @@ def test_without_netem_delays_go_through_the_proxy_and_those_of_a_database_are_r
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hide("tc", tmp_path, monkeypatch)
-    slow = Named("packet", {"delay": "50ms", "at": "0s", "for": "100ms"})
+    slow = Named("packet", {"delay": "50ms", "at": "0s", "duration": "100ms"})
     plan = Plan(
         name="slow",
         system=Named("toy"),

@@ -129,7 +129,9 @@ def test_links_of_a_real_database_are_delayed(tmp_path: Path, token: str) -> Non
         workload=Named("register", {"keys": 2}),
         driver="live",
         hosts="namespaces",
-        nemesis=(Named("packet", {"targets": ["n1"], "delay": "50ms", "at": "1s", "for": "3s"}),),
+        nemesis=(
+            Named("packet", {"targets": ["n1"], "delay": "50ms", "at": "1s", "duration": "3s"}),
+        ),
         time_limit=12 * SECOND,  # another kernel takes seconds to lay what delays them
         rate=40.0,
         concurrency=4,

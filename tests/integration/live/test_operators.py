@@ -35,7 +35,7 @@ def run(results: Path, fault: dict[str, Any], seed: int = 0, **options: Any) -> 
 
 
 def test_rolling_restart_loses_nothing(tmp_path: Path) -> None:
-    fault = {"fault": "restart", "targets": "all", "at": "1s", "each": "200ms"}
+    fault = {"fault": "restart", "targets": "all", "at": "1s", "node_interval": "200ms"}
     came = run(tmp_path, fault)
     assert came.exit == 0
     restarts = came.results["faults"].data["restart"]
@@ -46,7 +46,7 @@ def test_rolling_restart_loses_nothing(tmp_path: Path) -> None:
 def test_upgrade_to_a_version_with_a_mistake_is_found(tmp_path: Path) -> None:
     command = load_plan(PLAN).system.options["command"]
     stale = {"command": [*command[:-1], "--bug=stale"]}
-    fault = {"fault": "upgrade", "targets": "all", "to": stale, "at": "1s", "each": "0s"}
+    fault = {"fault": "upgrade", "targets": "all", "to": stale, "at": "1s", "node_interval": "0s"}
     verdicts = (
         run(tmp_path / str(seed), {**fault}, seed).results["linearizable"].verdict
         for seed in range(3)
@@ -69,7 +69,7 @@ def test_cluster_that_begins_anew_from_a_backup_loses_only_what_came_after_it(
     log = "{data}/log"
     came = run(
         tmp_path,
-        {"fault": "restore", "targets": "n1", "at": "2s", "for": "2s"},
+        {"fault": "restore", "targets": "n1", "at": "2s", "duration": "2s"},
         backup=["cp", log, "{backup}"],
         restore=["cp", "{backup}", log],
     )
@@ -79,7 +79,7 @@ def test_cluster_that_begins_anew_from_a_backup_loses_only_what_came_after_it(
 
 def test_command_that_fails_while_clients_go_on_is_told(tmp_path: Path) -> None:
     script = "echo {n1}: no such table; exit 3"
-    fault = {"fault": "run", "command": ["sh", "-c", script], "at": "1s"}
+    fault = {"fault": "exec", "command": ["sh", "-c", script], "at": "1s"}
     came = run(tmp_path, fault)
     assert came.results["nodes"].verdict == "invalid"
     assert "ended with code 3" in str(came.results["nodes"].cause)
@@ -91,7 +91,7 @@ def test_commands_of_operators_have_the_users_pythonpath(
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", "theirs")
     command = ["sh", "-c", 'echo "<$PYTHONPATH>"; exit 3']
-    came = run(tmp_path, {"fault": "run", "command": command, "at": "100ms"})
+    came = run(tmp_path, {"fault": "exec", "command": command, "at": "100ms"})
     assert "<theirs>" in str(came.results["nodes"].cause)
 
 

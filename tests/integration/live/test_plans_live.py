@@ -15,7 +15,7 @@ from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.store.run_result import RunResult
 
-SOON = ["nemesis=[{fault: partition, targets: [n1], at: 1s, for: 4s}]", "time_limit=7s"]
+SOON = ["nemesis=[{fault: partition, targets: [n1], at: 1s, duration: 4s}]", "time_limit=7s"]
 
 
 @pytest.mark.live

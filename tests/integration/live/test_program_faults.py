@@ -15,7 +15,10 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.runner.build import load_plan
 
 KNOWN = ROOT / "plans" / "databases"
-BUMP = "nemesis=[{fault: bump-clock, targets: all, by: -30s, at: 500ms, for: 500ms, every: 5s}]"
+BUMP = (
+    "nemesis=[{fault: bump-clock, targets: all, delta: -30s, "
+    "at: 500ms, duration: 500ms, every: 5s}]"
+)
 
 pytestmark = pytest.mark.live
 
@@ -67,8 +70,8 @@ def test_records_of_a_program_are_not_damaged_since_nobody_else_knows_them() -> 
 )
 def test_database_outlives_a_slow_and_a_full_disk(system: str, tmp_path: Path, token: str) -> None:
     faults = (
-        "{fault: slow-disk, targets: n1, delay: 50ms, at: 500ms, for: 2200ms}",
-        "{fault: fill-disk, targets: n1, at: 3s, for: 1s}",
+        "{fault: slow-disk, targets: n1, delay: 50ms, at: 500ms, duration: 2200ms}",
+        "{fault: fill-disk, targets: n1, at: 3s, duration: 1s}",
     )
     mode = "" if system == "redis" else ", read_mode: sync"
     settings = (
@@ -90,8 +93,8 @@ def test_a_wiped_node_has_nothing_left_on_a_disk_that_can_be_broken(
     tmp_path: Path, token: str
 ) -> None:
     faults = (
-        "{fault: kill, targets: n1, wipe: true, announced: false, at: 2s, for: 500ms}",
-        "{fault: slow-disk, targets: n1, at: 500ms, for: 1s}",
+        "{fault: kill, targets: n1, wipe: true, silent_wipe: true, at: 2s, duration: 500ms}",
+        "{fault: slow-disk, targets: n1, at: 500ms, duration: 1s}",
     )
     settings = (f"nemesis=[{', '.join(faults)}]", "time_limit=4s", "expect.linearizable=invalid")
     came = run("redis-synced", tmp_path, *settings)

@@ -97,7 +97,7 @@ def test_a_store_that_writes_nothing_since_its_last_restart_is_not_available(
     command = f"test -e {{data}}/log && {serve} /nowhere; {serve} {{data}}"
     plan = load_plan(PLAN, ["time_limit=2s", "recovery=1s"])
     system = Named(plan.system.name, {**plan.system.options, "command": ["sh", "-c", command]})
-    kill = Named("kill", {"targets": "n1", "at": "1s", "for": "500ms"})
+    kill = Named("kill", {"targets": "n1", "at": "1s", "duration": "500ms"})
     came = observed(replace(plan, system=system, nodes=1, nemesis=(kill,)), tmp_path)
     available = came.results["availability"]
     assert available.verdict == "invalid"

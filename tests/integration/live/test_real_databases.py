@@ -17,9 +17,9 @@ from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.store.run_result import RunResult
 
 # Each with time for a busy machine to have another leader, and for us to hear of it
-CUT = Named("partition", {"targets": ["n3"], "at": "500ms", "for": "6s"})
-KILL = Named("kill", {"targets": "leader", "at": "1500ms", "for": "1s", "every": "8s"})
-PAUSE = Named("pause", {"targets": "leader", "at": "6s", "for": "1s", "every": "8s"})
+CUT = Named("partition", {"targets": ["n3"], "at": "500ms", "duration": "6s"})
+KILL = Named("kill", {"targets": "leader", "at": "1500ms", "duration": "1s", "every": "8s"})
+PAUSE = Named("pause", {"targets": "leader", "at": "6s", "duration": "1s", "every": "8s"})
 
 
 def plan(system: str, workload: Named, *nemesis: Named, **fields: Any) -> Plan:
@@ -105,7 +105,7 @@ def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
 
 @pytest.mark.needs("system: zookeeper-server")
 def test_bundled_tree_workload_runs_unchanged_on_zookeeper(tmp_path: Path, token: str) -> None:
-    kill = Named("kill", {"targets": ["n1"], "at": "1s", "for": "1s"})
+    kill = Named("kill", {"targets": ["n1"], "at": "1s", "duration": "1s"})
     of = plan(
         "zookeeper-server", Named("tree", {"pipeline": 2}), kill, rate=150.0, require=Require(ok=1)
     )
@@ -139,7 +139,7 @@ def test_quorum_queue_of_rabbitmq_keeps_all_while_a_node_is_cut_off(
 ) -> None:
     options = {"partitions": "pause_minority"}
     queue = Named("total-queue", {"keys": 1})
-    cut = Named("partition", {"targets": ["n1"], "at": "1s", "for": "6s"})
+    cut = Named("partition", {"targets": ["n1"], "at": "1s", "duration": "6s"})
     lax = Require(during_faults=0)  # six seconds may be too short for another leader
     fields: Any = {"system_options": options, "require": lax, "time_limit": 8 * SECOND}
     of = replace(plan("rabbitmq", queue, cut, **fields), recovery=15 * SECOND)  # brokers restart
@@ -169,7 +169,7 @@ def test_snapshot_isolation_survives_a_kill_of_all_nodes(
     system: str, options: dict[str, Any], tmp_path: Path, token: str
 ) -> None:
     load = Named("append", {"keys": 4, "level": "snapshot-isolation"})
-    kill = Named("kill", {"targets": [["n1", "n2", "n3"]], "at": "2s", "for": "500ms"})
+    kill = Named("kill", {"targets": [["n1", "n2", "n3"]], "at": "2s", "duration": "500ms"})
     lax = Require(reads_per_node=0, during_faults=0)  # nobody answers while all are down
     came = observed(plan(system, load, kill, system_options=options, require=lax), tmp_path)
     assert verdicts(came) == dict.fromkeys(came.results, "valid"), came.results

@@ -35,7 +35,9 @@ def talkers(mood: str) -> dict[str, Any]:
         },
         "nodes": 2,
         "workload": {"operations": {"ask": {"get": "/"}}},
-        "nemesis": [{"fault": "kill", "targets": "n2", "at": at, "for": "100ms"} for at in (2, 4)],
+        "nemesis": [
+            {"fault": "kill", "targets": "n2", "at": at, "duration": "100ms"} for at in (2, 4)
+        ],
         "time_limit": "5s",
         "recovery": "1s",
         "rate": 20,

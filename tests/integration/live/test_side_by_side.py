@@ -110,7 +110,7 @@ def test_broken_promise_is_told_with_the_operations_that_it_is_about(tmp_path: P
 @pytest.mark.needs("networks of programs and databases")
 def test_promises_are_asked_about_where_no_fault_reaches(tmp_path: Path) -> None:
     cut = {"fault": "partition", "links": [["clients", "store"], ["api", "store"]]}
-    plan = load_plan(pair(nemesis=[{**cut, "at": "0s", "for": "60s"}]))
+    plan = load_plan(pair(nemesis=[{**cut, "at": "0s", "duration": "60s"}]))
     came = observed(plan, tmp_path)
     asked = came.results["the store answers"]
     assert asked.verdict == "valid" and asked.data["not answered"] == 0

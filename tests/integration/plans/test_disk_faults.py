@@ -24,13 +24,15 @@ def test_node_that_answers_before_the_disk_has_it_is_found_by_power_cuts() -> No
 
 
 def test_no_log_survives_that_its_last_record_is_damaged_on_all_nodes() -> None:
-    fault = "nemesis=[{fault: corrupt, last: true, targets: all, at: 1s, for: 300ms, every: 1s}]"
+    fault = (
+        "nemesis=[{fault: corrupt, last: true, targets: all, at: 1s, duration: 300ms, every: 1s}]"
+    )
     short = "time_limit=6s"
     assert sum(is_accused("disk-corrupt", seed, fault, short) for seed in range(1, 7)) >= 3
 
 
 def test_clock_that_jumps_by_less_than_a_lease_allows_for_is_never_seen(seeds: Seeds) -> None:
     """A jump of a few ms is within what a lease leaves for clocks of other speeds."""
-    small = ("nemesis.1.by=-5ms", "nemesis.1.jitter=1ms", "expect={}")
+    small = ("nemesis.1.delta=-5ms", "nemesis.1.jitter=1ms", "expect={}")
     for seed in seeds(1):
         assert not is_accused("clock-raft-lease", seed, *small)

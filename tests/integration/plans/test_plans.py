@@ -73,7 +73,7 @@ def test_refusing_everything_is_too_little_observed_and_never_valid() -> None:
     assert outcome.exit == 2
 
 
-@pytest.mark.parametrize("schedule", [{"interval": "60s"}, {"at": "30s", "for": "1s"}])
+@pytest.mark.parametrize("schedule", [{"interval": "60s"}, {"at": "30s", "duration": "1s"}])
 def test_fault_that_would_begin_after_the_end_makes_the_run_unknown(
     schedule: dict[str, str],
 ) -> None:

@@ -37,7 +37,7 @@ def apart(*sides: list[int]) -> dict[str, list[str]]:
 def n1_leads(nodes: int) -> str:
     """A fault under which only n1 can win the first election, of four nodes or more."""
     cuts = apart(*([node] for node in range(2, nodes + 1)))
-    return f"{{fault: partition, targets: {cuts}, at: 100ms, for: 700ms}}"
+    return f"{{fault: partition, targets: {cuts}, at: 100ms, duration: 700ms}}"
 
 
 WITNESSES = {  # bug: a seed that shows it, and the plan
@@ -48,9 +48,9 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         nodes: 5
         workload: {{name: register, keys: 1, spread: true}}
         nemesis:
-          - {{fault: kill, targets: n5, at: 200ms, for: 1800ms}}
-          - {{fault: member, targets: [n1, n2], at: 800ms, for: 9s}}
-          - {{fault: partition, targets: {apart([1, 2, 5], [3, 4])}, at: 2500ms, for: 9s}}
+          - {{fault: kill, targets: n5, at: 200ms, duration: 1800ms}}
+          - {{fault: membership, targets: [n1, n2], at: 800ms, duration: 9s}}
+          - {{fault: partition, targets: {apart([1, 2, 5], [3, 4])}, at: 2500ms, duration: 9s}}
         time_limit: 4s
         rate: 50
         """,
@@ -61,7 +61,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         system: {name: raft, snapshot_every: 10}
         workload: {name: kv, keys: 1, kinds: [counter], read_share: 0.1}
         nemesis:
-          - {fault: kill, targets: all, at: 600ms, for: 10ms}
+          - {fault: kill, targets: all, at: 600ms, duration: 10ms}
         time_limit: 700ms
         rate: 1000
         """,
@@ -72,9 +72,9 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         system: {name: raft, snapshot_every: 40}
         workload: {name: kv, keys: 1, kinds: [counter], read_share: 0.1}
         nemesis:
-          - {fault: kill, targets: n3, at: 1300ms, for: 1s}
-          - {fault: slow-disk, targets: n3, delay: 20ms, at: 2s, for: 9s}
-          - {fault: kill, when: snapshot, targets: n3, after: 10ms, for: 10ms}
+          - {fault: kill, targets: n3, at: 1300ms, duration: 1s}
+          - {fault: slow-disk, targets: n3, delay: 20ms, at: 2s, duration: 9s}
+          - {fault: kill, trigger: snapshot, targets: n3, trigger_delay: 10ms, duration: 10ms}
         time_limit: 2800ms
         rate: 60
         """,
@@ -85,8 +85,8 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         system: raft
         workload: {name: kv, keys: 1, kinds: [counter], read_share: 0.1}
         nemesis:
-          - {fault: partition, targets: leader, at: 900ms, for: 1s}
-          - {fault: kill, targets: all, at: 2300ms, for: 10ms}
+          - {fault: partition, targets: leader, at: 900ms, duration: 1s}
+          - {fault: kill, targets: all, at: 2300ms, duration: 10ms}
         time_limit: 3s
         rate: 50
         """,
@@ -99,9 +99,9 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         workload: {{name: kv, keys: 1, kinds: [counter], read_share: 0.1}}
         nemesis:
           - {n1_leads(4)}
-          - {{fault: member, targets: n4, at: 800ms, for: 200ms}}
-          - {{fault: packet, targets: n4, delay: 50ms, jitter: 0, at: 900ms, for: 9s}}
-          - {{fault: partition, targets: {apart([1, 4], [2, 3])}, at: 950ms, for: 1500ms}}
+          - {{fault: membership, targets: n4, at: 800ms, duration: 200ms}}
+          - {{fault: packet, targets: n4, delay: 50ms, jitter: 0, at: 900ms, duration: 9s}}
+          - {{fault: partition, targets: {apart([1, 4], [2, 3])}, at: 950ms, duration: 1500ms}}
         time_limit: 2500ms
         concurrency: 20
         rate: 60
@@ -115,15 +115,15 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         workload: {{name: kv, keys: 1, kinds: [counter], read_share: 0.1}}
         nemesis:
           - {n1_leads(4)}
-          - {{fault: partition, targets: {apart([2], [3, 4])}, at: 800ms, for: 9s}}
+          - {{fault: partition, targets: {apart([2], [3, 4])}, at: 800ms, duration: 9s}}
           - fault: packet
             links: [[n1, n3], [n1, n4]]
             delay: 80ms
             jitter: 0
             at: 900ms
-            for: 9s
-          - {{fault: member, targets: n1, at: 1s, for: 9s}}
-          - {{fault: partition, targets: n1, at: 1100ms, for: 9s}}
+            duration: 9s
+          - {{fault: membership, targets: n1, at: 1s, duration: 9s}}
+          - {{fault: partition, targets: n1, at: 1100ms, duration: 9s}}
         time_limit: 2200ms
         concurrency: 30
         rate: 100
@@ -137,8 +137,8 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         workload: {{name: kv, keys: 1, kinds: [counter], read_share: 0.1}}
         nemesis:
           - {n1_leads(5)}
-          - {{fault: partition, targets: {apart([1, 2], [3, 4, 5])}, at: 900ms, for: 1s}}
-          - {{fault: packet, targets: n2, delay: 50ms, at: 1800ms, for: 9s}}
+          - {{fault: partition, targets: {apart([1, 2], [3, 4, 5])}, at: 900ms, duration: 1s}}
+          - {{fault: packet, targets: n2, delay: 50ms, at: 1800ms, duration: 9s}}
         time_limit: 2300ms
         rate: 50
         """,
@@ -149,7 +149,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         system: {name: raft, timeout: 8s}
         workload: {name: kv, keys: 12, kinds: [register], read_share: 0.7, cas_share: 0}
         nemesis:
-          - {fault: partition, targets: {n2: [n1], n3: [n1]}, at: 900ms, for: 1s}
+          - {fault: partition, targets: {n2: [n1], n3: [n1]}, at: 900ms, duration: 1s}
         time_limit: 2s
         concurrency: 90
         rate: 100
@@ -161,8 +161,8 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         system: {name: raft, election_timeout: 100ms, heartbeat: 30ms}
         workload: {name: register, keys: 1}
         nemesis:
-          - {fault: packet, targets: all, delay: 40ms, jitter: 20ms, at: 20ms, for: 9s}
-          - {fault: kill, targets: all, at: 500ms, for: 10ms, every: 500ms}
+          - {fault: packet, targets: all, delay: 40ms, jitter: 20ms, at: 20ms, duration: 9s}
+          - {fault: kill, targets: all, at: 500ms, duration: 10ms, every: 500ms}
         time_limit: 3s
         rate: 20
         """,
@@ -173,7 +173,8 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         system: {name: raft, read_mode: lease, heartbeat: 215ms, timeout: 200ms}
         workload: {name: register, keys: 1, readers: {node: leader, threads: 2}}
         nemesis:
-          - {fault: partition, targets: leader, when: leader, after: 220ms, for: 500ms}
+          - {fault: partition, targets: leader, trigger: leader, trigger_delay: 220ms,
+             duration: 500ms}
         time_limit: 2s
         rate: 200
         """,

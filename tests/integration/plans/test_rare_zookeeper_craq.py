@@ -24,7 +24,7 @@ WITNESSES = {
     "fuzzy-snapshot": """
         system: {name: zookeeper, snapshot_every: 10, keep_log: true}
         workload: {name: tree, read_share: 0.1}
-        nemesis: [{fault: kill, targets: follower, at: 650ms, for: 20ms, every: 60ms}]
+        nemesis: [{fault: kill, targets: follower, at: 650ms, duration: 20ms, every: 60ms}]
         concurrency: 12
         rate: 500
         time_limit: 900ms
@@ -32,12 +32,12 @@ WITNESSES = {
     "children-survive-snapshot": """
         system: {name: zookeeper, snapshot_every: 10, keep_log: true}
         workload: {name: tree, read_share: 0.2}
-        nemesis: [{fault: partition, targets: follower, at: 1500ms, for: 1200ms}]
+        nemesis: [{fault: partition, targets: follower, at: 1500ms, duration: 1200ms}]
     """,
     "silent-between-terms": """
         system: {name: zookeeper, session_timeout: 900ms, election_timeout: 100ms, heartbeat: 30ms}
         workload: {name: tree, closes: 0}
-        nemesis: [{fault: partition, targets: leader, at: 600ms, for: 300ms, every: 1200ms}]
+        nemesis: [{fault: partition, targets: leader, at: 600ms, duration: 300ms, every: 1200ms}]
         time_limit: 5s
         rate: 40
     """,
@@ -46,8 +46,8 @@ WITNESSES = {
         nodes: 5
         workload: {name: tree, read_share: 0.2}
         nemesis:
-          - {fault: slow, targets: all, delay: 30ms, at: 800ms, for: 500ms}
-          - {fault: kill, targets: [n1, n2], at: 1200ms, for: 1500ms}
+          - {fault: slow, targets: all, delay: 30ms, at: 800ms, duration: 500ms}
+          - {fault: kill, targets: [n1, n2], at: 1200ms, duration: 1500ms}
         concurrency: 30
         rate: 200
     """,
@@ -55,8 +55,8 @@ WITNESSES = {
         system: {name: zookeeper, timeout: 2s, session_timeout: 900ms}
         workload: {name: tree, pipeline: 6, spread: 0, syncs: 0}
         nemesis:
-          - {fault: slow, targets: all, delay: 30ms, at: 800ms, for: 500ms}
-          - {fault: kill, targets: n1, at: 1200ms, for: 1s}
+          - {fault: slow, targets: all, delay: 30ms, at: 800ms, duration: 500ms}
+          - {fault: kill, targets: n1, at: 1200ms, duration: 1s}
         concurrency: 24
         rate: 300
         time_limit: 2s
@@ -64,7 +64,7 @@ WITNESSES = {
     "lease-ends-at-tick": """
         system: {name: craq, managers: 1, ensemble: 0, ping: 300ms, lease: 610ms, detect: 600ms}
         workload: {name: register, keys: 1, readers: {node: n3, threads: 2}}
-        nemesis: [{fault: partition, targets: [n3], at: 1s, for: 1500ms}]
+        nemesis: [{fault: partition, targets: [n3], at: 1s, duration: 1500ms}]
         concurrency: 30
         rate: 100
         time_limit: 2500ms
@@ -72,7 +72,7 @@ WITNESSES = {
     "refusal-at-head": """
         system: {name: craq, managers: 1, ensemble: 0, ping: 50ms, lease: 100ms, detect: 100ms}
         workload: {name: cas-register, keys: 20, read_share: 0}
-        nemesis: [{fault: partition, targets: [n1], at: 500ms, for: 2s}]
+        nemesis: [{fault: partition, targets: [n1], at: 500ms, duration: 2s}]
         nodes: 5
         concurrency: 200
         rate: 100
@@ -82,23 +82,23 @@ WITNESSES = {
         system: {name: craq, managers: 1, ensemble: 0}
         workload: {name: register, keys: 2, spread: true}
         nemesis:
-          - {fault: partition, targets: [n1], at: 500ms, for: 1s}
-          - {fault: kill, targets: n1, at: 2300ms, for: 100ms}
+          - {fault: partition, targets: [n1], at: 500ms, duration: 1s}
+          - {fault: kill, targets: n1, at: 2300ms, duration: 100ms}
     """,
     "joining-forgotten": """
         system: {name: craq, managers: 1, ensemble: 0, join: head}
         workload: {name: register, keys: 2, spread: true}
         nemesis:
-          - {fault: kill, targets: n3, at: 300ms, for: 1s}
-          - {fault: slow, links: [[n1, n3]], delay: 100ms, at: 1s, for: 2s}
-          - {fault: kill, targets: n1, when: joining, for: 2s}
+          - {fault: kill, targets: n3, at: 300ms, duration: 1s}
+          - {fault: slow, links: [[n1, n3]], delay: 100ms, at: 1s, duration: 2s}
+          - {fault: kill, targets: n1, trigger: joining, duration: 2s}
     """,
     "fence-by-node-clock": """
         system: {name: craq, managers: 1, ensemble: 0, lease: 1500ms}
         workload: {name: register, keys: 1, readers: {node: n3, threads: 2}}
         nemesis:
-          - {fault: bump-clock, targets: m1, by: 2s, at: 300ms, for: 3s}
-          - {fault: partition, targets: [n3], at: 1s, for: 1800ms}
+          - {fault: bump-clock, targets: m1, delta: 2s, at: 300ms, duration: 3s}
+          - {fault: partition, targets: [n3], at: 1s, duration: 1800ms}
     """,
 }
 

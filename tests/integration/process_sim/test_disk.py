@@ -143,7 +143,7 @@ def ran(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, *faults: str)
 def test_store_loses_acknowledged_writes_only_if_it_does_not_sync_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cut = "{fault: lose-unsynced, targets: [leader], at: 1s, for: 200ms, every: 9s}"
+    cut = "{fault: lose-unsynced, targets: [leader], at: 1s, duration: 200ms, every: 9s}"
     assert ran(tmp_path, monkeypatch, "unsynced", cut)["linearizable"].verdict == "invalid"
     results = ran(tmp_path, monkeypatch, "", cut)
     assert results["linearizable"].verdict == results["faults"].verdict == "valid"
@@ -154,11 +154,12 @@ def test_faults_of_simulated_programs_are_proved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     faults = (
-        "{fault: bump-clock, targets: [leader], by: -30s, at: 100ms, for: 1s, every: 9s}",
-        "{fault: slow-disk, targets: [leader], delay: 30ms, at: 200ms, for: 1s, every: 9s}",
-        "{fault: fill-disk, targets: [leader], at: 1500ms, for: 1s, every: 9s}",
-        "{fault: restart, targets: n2, at: 500ms, for: 1s, every: 9s}",
-        "{fault: upgrade, targets: n3, to: {environment: {A: b}}, at: 1s, for: 500ms, every: 9s}",
+        "{fault: bump-clock, targets: [leader], delta: -30s, at: 100ms, duration: 1s, every: 9s}",
+        "{fault: slow-disk, targets: [leader], delay: 30ms, at: 200ms, duration: 1s, every: 9s}",
+        "{fault: fill-disk, targets: [leader], at: 1500ms, duration: 1s, every: 9s}",
+        "{fault: restart, targets: n2, at: 500ms, duration: 1s, every: 9s}",
+        "{fault: upgrade, targets: n3, to: {environment: {A: b}}, "
+        "at: 1s, duration: 500ms, every: 9s}",
     )
     results = ran(tmp_path, monkeypatch, "", *faults)
     told = results["faults"].data

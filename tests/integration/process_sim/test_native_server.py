@@ -120,9 +120,9 @@ def test_postgresql_that_is_asked_to_end_comes_back(tmp_path: Path) -> None:
         "fault": "restart",
         "targets": "all",
         "at": "1s",
-        "for": "100ms",
+        "duration": "100ms",
         "every": "1s",
-        "each": "10ms",
+        "node_interval": "10ms",
     }
     given = {"system": "postgres", "nodes": 1, "workload": "register", "nemesis": restart}
     file = tmp_path / "plan.yaml"

@@ -101,7 +101,7 @@ def test_a_node_that_ends_by_itself_fails_the_run_and_a_campaign_keeps_its_log()
 
 def test_a_node_that_serves_nobody_after_a_kill_fails_the_run() -> None:
     stuck = "is_new = not os.path.exists(file)", "is_new or time.sleep(1000)"
-    came = run(store(*stuck, nemesis={"fault": "kill", "at": "1s", "for": "500ms"}))
+    came = run(store(*stuck, nemesis={"fault": "kill", "at": "1s", "duration": "500ms"}))
     assert came.results["availability"].verdict == "invalid"
 
 
@@ -109,8 +109,8 @@ def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> Non
     asks = "import socket, time; time.sleep(50); port = int('{n1}'.split(':')[2])"
     asks += "; socket.create_connection(('localhost', port)); exit(time.strftime('%F'))"
     faults = [
-        {"fault": "restore", "at": "500ms", "for": "500ms"},
-        {"fault": "run", "command": [sys.executable, "-c", asks], "at": "1900ms"},
+        {"fault": "restore", "at": "500ms", "duration": "500ms"},
+        {"fault": "exec", "command": [sys.executable, "-c", asks], "at": "1900ms"},
     ]
     came = run(store(system=COPIES, nemesis=faults, options={"date": "2031-05-06"}, rate=4))
     assert came.results["faults"].data["restore"]["restored"] == 1
@@ -120,7 +120,7 @@ def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> Non
 
 def test_what_goes_wrong_between_a_backup_and_its_restore_fails_the_run() -> None:
     garbles = "100_001 < time.monotonic() < 100_001.5 and open(file, 'w').write('999999')"
-    restore = {"fault": "restore", "at": "500ms", "for": "1500ms"}
+    restore = {"fault": "restore", "at": "500ms", "duration": "1500ms"}
     for each, verdict in (("", "valid"), (garbles, "invalid")):
         came = run(store(each=each, system=COPIES, nemesis=restore, time_limit="3s"))
         assert came.results["linearizable"].verdict == verdict
@@ -139,12 +139,12 @@ def test_drawn_plans_leave_a_program_its_number_of_nodes() -> None:
 
 def test_drawn_faults_last_long_enough_for_a_program_to_start_and_to_time_out() -> None:
     faults = [fault.options for seed in range(30) for fault in drawn([store()], seed).nemesis]
-    lasts = [duration(fault.get("interval") or fault["for"]) for fault in faults]
+    lasts = [duration(fault.get("interval") or fault["duration"]) for fault in faults]
     assert min(lasts) >= 300 * MS and max(lasts) > 5 * SECOND
 
 
 def test_a_link_that_loses_everything_is_as_good_as_cut() -> None:
-    fault = {"fault": "packet", "targets": "n1", "loss": 1.0, "at": "500ms", "for": "1s"}
+    fault = {"fault": "packet", "targets": "n1", "loss": 1.0, "at": "500ms", "duration": "1s"}
     came = run(store(nemesis=fault))
     assert came.exit == 0 and came.results["faults"].data["packet"]["lost"]
 

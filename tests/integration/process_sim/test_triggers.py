@@ -66,7 +66,7 @@ def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
             "client": {"text": {"read": read, "write": {**read, "send": "set {value}\n"}}},
         },
         "workload": {"name": "register", "keys": 1, "read_share": 0.8},
-        "nemesis": [{"fault": "kill", "when": when, "for": "50ms", "interval": "500ms"}],
+        "nemesis": [{"fault": "kill", "trigger": when, "duration": "50ms", "interval": "500ms"}],
         "driver": driver,
         "nodes": 1,
         "concurrency": 1,

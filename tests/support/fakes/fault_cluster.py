@@ -39,11 +39,12 @@ from weaklink.harness.contracts.nemesis import (
     Terminate,
     View,
     Wipe,
+    history_name,
 )
 from weaklink.harness.faults.injection import Ills, administered, injection, refusal
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
 from weaklink.nemesis import REGISTRY
-from weaklink.nemesis.package import Package, compose
+from weaklink.nemesis.package import Package, build_package, compose
 
 
 class World:
@@ -190,14 +191,16 @@ class World:
 
 NEEDED: dict[str, dict[str, Any]] = {  # options, by fault
     "upgrade": {"to": {"version": 2}},
-    "run": {"command": ["migrate"]},
+    "exec": {"command": ["migrate"]},
 }
 
 
 def package(fault: str, name: str = "", seed: int = 1, **options: Any) -> Package:
-    """A package as a plan's entry makes it, `for_` standing for `for`."""
-    words = NEEDED.get(fault, {}) | {key.rstrip("_"): value for key, value in options.items()}
-    return REGISTRY[fault](words, Random(seed), 5 * SECOND, name or fault)
+    """Build a package from the options of a plan's entry."""
+    entry = NEEDED.get(fault, {}) | options
+    return build_package(
+        REGISTRY[fault], entry, Random(seed), 5 * SECOND, name or history_name(fault)
+    )
 
 
 def run(

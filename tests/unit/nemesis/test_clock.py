@@ -7,9 +7,10 @@ from random import Random
 import pytest
 
 from tests.support.fakes.fault_cluster import World, package, run
+from tests.support.options import option_errors
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.nemesis import BumpClock, ResetClock, StrobeClock
-from weaklink.nemesis.clock import Clocks, Jump, Strobe, jump_of, strobe_of
+from weaklink.nemesis.clock import Clocks, Jump, Strobe
 
 
 def test_bumped_clock_is_reset_at_the_end() -> None:
@@ -59,21 +60,16 @@ def test_jitter_is_around_the_jump() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("fault", "option", "value", "code"),
     [
-        ({"jitter": "1s"}, "jitter: it goes with `by`"),
-        ({"by": "soon"}, "by: not a duration"),
-        ({"by": "-0s"}, "by: expected at least 1ms"),
+        ("bump-clock", "jitter", "1s", "missing-key"),
+        ("bump-clock", "delta", "soon", "invalid-value"),
+        ("bump-clock", "delta", "-0s", "out-of-range"),
+        ("strobe-clock", "period", "10us", "out-of-range"),
     ],
 )
-def test_mistakes_in_a_bump_name_the_option(words: dict[str, str], why: str) -> None:
-    with pytest.raises(ValueError, match=why):
-        jump_of(words)
-
-
-def test_strobe_faster_than_a_millisecond_is_refused() -> None:
-    with pytest.raises(ValueError, match="period: expected at least 1ms"):
-        strobe_of({"period": "10us"})
+def test_invalid_option_is_rejected(fault: str, option: str, value: str, code: str) -> None:
+    assert option_errors(package, fault, **{option: value}) == [(option, code)]
 
 
 @pytest.mark.parametrize("fault", ["bump-clock", "strobe-clock"])

@@ -10,8 +10,8 @@ from weaklink.harness.contracts.nemesis import Finish, Kill, Run, Start
 def test_other_faults_come_while_a_command_runs():
     world = World(3)
     faults = [
-        package("run", command=["migrate", "{n1}"], limit="9s", at="2s"),
-        package("kill", targets="n1", at="4s", for_="2s"),
+        package("exec", command=["migrate", "{n1}"], timeout="9s", at="2s"),
+        package("kill", targets="n1", at="4s", duration="2s"),
     ]
     found = run(world, faults, 30 * SECOND)
     command = Run("run", ("migrate", "{n1}"), 9 * SECOND)
@@ -21,5 +21,5 @@ def test_other_faults_come_while_a_command_runs():
 
 def test_command_that_runs_at_the_end_is_waited_for():
     world = World(3)
-    run(world, [package("run", at="2s")], 5 * SECOND)
+    run(world, [package("exec", at="2s")], 5 * SECOND)
     assert [type(act) for act in world.acts] == [Run, Finish]

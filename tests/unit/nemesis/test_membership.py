@@ -114,7 +114,7 @@ def test_node_that_is_down_is_added_when_it_runs() -> None:
 def test_all_are_members_again_after_a_run_with_every_fault(seed: int) -> None:
     world = World(5, seed=seed)
     faults = [
-        package("member", seed=seed, interval="2s"),
+        package("membership", seed=seed, interval="2s"),
         package("kill", seed=seed, interval="3s", wipe=True),
         package("kill", name="kill-2", seed=seed + 1, interval="3s", targets="minority"),
         package("pause", seed=seed, interval="3s"),
@@ -129,4 +129,4 @@ def test_all_are_members_again_after_a_run_with_every_fault(seed: int) -> None:
 @pytest.mark.parametrize("options", [{"min_members": 0}, {"min_members": True}, {"least": 2}])
 def test_bad_option_is_named(options: dict[str, object]) -> None:
     with pytest.raises(ValueError, match=next(iter(options))):
-        package("member", **options)
+        package("membership", **options)

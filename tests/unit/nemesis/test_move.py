@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.fakes.fault_cluster import World
+from tests.support.fakes.fault_cluster import World, package
+from tests.support.options import option_errors
 from weaklink.harness.contracts.nemesis import Administer, Outcome
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import REGISTRY
 from weaklink.nemesis.membership import SLOTS, Move
 
 MOVED = Outcome(True, "", {"type": "ok", "value": [3, 9, 0, 1]})
@@ -79,5 +79,4 @@ def test_ranges_are_of_slots_that_there_are() -> None:
 
 
 def test_slots_that_there_are_not_are_refused() -> None:
-    with pytest.raises(ValueError, match="slots"):
-        REGISTRY["move"]({"slots": 65}, Random(1), 10**9, "move")
+    assert option_errors(package, "move-shards", slots=65) == [("slots", "out-of-range")]

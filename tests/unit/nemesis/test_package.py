@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from random import Random
 from typing import Any
 
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from tests.support.fakes.fault_cluster import NEEDED, World, package, run
+from tests.support.fakes.fault_cluster import World, package, run
 from tests.support.fakes.perfect_store import play
+from tests.support.options import option_errors
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver import Inject, Wake
@@ -34,17 +34,17 @@ def times(found) -> dict[str, list[float]]:
 
 
 def test_at_and_for_fix_the_times():
-    found = run(World(), [package("partition", at="4s", for_="10s")], 20 * SECOND)
+    found = run(World(), [package("partition", at="4s", duration="10s")], 20 * SECOND)
     assert times(found) == {"start-partition": [4.0], "stop-partition": [14.0, 14.0]}
 
 
 def test_every_repeats_the_fixed_times():
-    found = run(World(), [package("kill", at="2s", for_="3s", every="10s")], 25 * SECOND)
+    found = run(World(), [package("kill", at="2s", duration="3s", every="10s")], 25 * SECOND)
     assert times(found) == {"kill": [2.0, 12.0, 22.0], "start": [5.0, 15.0, 25.0]}
 
 
 def test_fault_that_takes_long_to_install_still_lasts_as_long_as_is_asked():
-    part = package("packet", at="2s", for_="3s")
+    part = package("packet", at="2s", duration="3s")
     history = play(gen.nemesis(part.generator), 1, takes=lambda rng: 4 * SECOND)
     assert [op.f for op in history] == ["start-packet"] * 2 + ["stop-packet"] * 2
     assert history[2].time - history[1].time == 3 * SECOND
@@ -55,7 +55,7 @@ def said(f: str, value: Any, node: str = "n2") -> Op:
 
 
 def test_when_begins_as_a_node_says_the_word():
-    part = package("pause", when=["leader", "joining"], after="10ms", for_="1s")
+    part = package("pause", trigger=["leader", "joining"], trigger_delay="10ms", duration="1s")
     source = gen.time_limit(60 * SECOND, gen.nemesis(part.generator))
     steps = Interpreter(source, 1, lambda op: None)
     steps.observed(said("role", ["leader", 1]), 0)  # before the run has begun
@@ -76,18 +76,45 @@ def test_when_begins_as_a_node_says_the_word():
 
 
 @pytest.mark.parametrize(
-    "options",
+    ("options", "path", "code"),
     [
-        {"when": "leader"},
-        {"when": 3, "for": "1s"},
-        {"after": "1s"},
-        {"after": "1s", "at": "1s", "for": "1s"},
-        {"when": "leader", "at": "1s", "for": "1s"},
+        ({"trigger": "leader"}, "trigger", "missing-key"),
+        ({"trigger": 3, "duration": "1s"}, "trigger", "wrong-type"),
+        ({"trigger": [], "duration": "1s"}, "trigger", "out-of-range"),
+        ({"trigger": {}, "duration": "1s"}, "trigger", "invalid-value"),
+        ({"trigger": {"sends": "A", "logs": "b"}, "duration": "1s"}, "trigger", "invalid-value"),
+        ({"trigger": {"send": "Install"}, "duration": "1s"}, "trigger.send", "unknown-key"),
+        (
+            {"trigger": ["leader", {"logs": "("}], "duration": "1s"},
+            "trigger.1.logs",
+            "invalid-value",
+        ),
+        (
+            {"trigger": {"logs": "a{99999999999}"}, "duration": "1s"},
+            "trigger.logs",
+            "invalid-value",
+        ),
+        ({"trigger": "logs (", "duration": "1s"}, "trigger", "invalid-value"),
+        ({"trigger": {"creates": "/a"}, "duration": "1s"}, "trigger.creates", "invalid-value"),
+        ({"trigger_delay": "0s"}, "trigger_delay", "missing-key"),
+        ({"not_before": "1s", "at": "1s", "duration": "1s"}, "not_before", "missing-key"),
+        ({"trigger": "leader", "at": "1s", "duration": "1s"}, "at", "conflict"),
+        ({"trigger": "leader", "every": "2s", "duration": "1s"}, "every", "conflict"),
+        (
+            {"trigger": "leader", "not_before": 1, "interval": 1, "duration": 1},
+            "interval",
+            "conflict",
+        ),
+        ({"targets": "trigger-node"}, "targets", "missing-key"),
     ],
 )
-def test_schedules_that_mean_nothing_are_refused(options):
-    with pytest.raises(ValueError, match=r"when|after"):
-        REGISTRY["kill"](options, Random(0), SECOND, "kill")
+def test_invalid_trigger_schedule_is_rejected(options, path, code):
+    assert option_errors(package, "kill", **options) == [(path, code)]
+
+
+def test_all_invalid_options_of_a_fault_are_reported():
+    errors = option_errors(package, "kill", wipe="yes", at="soon", target="n1")
+    assert errors == [("wipe", "wrong-type"), ("at", "invalid-value"), ("target", "unknown-key")]
 
 
 def test_interval_is_the_mean_of_the_gaps():
@@ -120,8 +147,8 @@ def test_op_carries_its_package_and_the_drawn_target():
 def test_packages_of_one_kind_do_not_touch_one_another():
     world = World()
     packages = [
-        package("partition", "partition-1", targets=["n1"], at="1s", for_="10s"),
-        package("partition", "partition-2", targets=["n2"], at="3s", for_="2s"),
+        package("partition", "partition-1", targets=["n1"], at="1s", duration="10s"),
+        package("partition", "partition-2", targets=["n2"], at="3s", duration="2s"),
     ]
     found = run(world, packages, 20 * SECOND)
     mends = [act.tag for act in world.acts if isinstance(act, Mend)]
@@ -133,9 +160,9 @@ def test_faults_of_several_packages_overlap():
     found = run(
         World(),
         [
-            package("partition", targets=["n3"], at="3s", for_="6s"),
-            package("slow", targets=["n2"], at="7s", for_="6s"),
-            package("kill", targets=["n1"], at="8s", for_="3s"),
+            package("partition", targets=["n3"], at="3s", duration="6s"),
+            package("slow", targets=["n2"], at="7s", duration="6s"),
+            package("kill", targets=["n1"], at="8s", duration="3s"),
         ],
         20 * SECOND,
     )
@@ -153,7 +180,7 @@ def test_faults_of_several_packages_overlap():
 
 def test_fault_in_force_when_time_is_up_is_healed_by_the_final_generator():
     world = World()
-    run(world, [package("kill", targets=["n1"], at="5s", for_="100s")], 10 * SECOND)
+    run(world, [package("kill", targets=["n1"], at="5s", duration="100s")], 10 * SECOND)
     assert world.acts == [Kill("n1"), Start("n1")]
 
 
@@ -213,25 +240,34 @@ def test_no_package_at_all_is_fine():
 
 @pytest.mark.parametrize("fault", sorted(REGISTRY))
 @pytest.mark.parametrize(
-    ("options", "message"),
+    ("options", "path", "code"),
     [
-        ({"intervall": "5s"}, "did you mean 'interval'"),
-        ({"interval": "5 parsecs"}, "interval: not a duration: '5 parsecs'"),
-        ({"interval": 0}, "interval: expected more than nothing"),
-        ({"interval": None}, "interval: expected a duration"),
-        ({"at": "5s"}, "`at` needs `for`"),
-        ({"for": "5s"}, "go with `at`"),
-        ({"at": "5s", "for": "5s", "every": "5s"}, "`every` must be longer"),
-        ({"at": "5s", "for": "0s"}, "for: expected more than nothing"),
-        ({"at": "5s", "for": "1s", "interval": "1s"}, "not both"),
-        ({"targets": "heda"}, "did you mean 'head'|unknown option 'targets'"),  # move
+        ({"intervall": "5s"}, "intervall", "unknown-key"),
+        ({"interval": "5 parsecs"}, "interval", "invalid-value"),
+        ({"interval": 0}, "interval", "out-of-range"),
+        ({"interval": None}, "interval", "wrong-type"),
+        ({"duration": "5s"}, "duration", "missing-key"),
+        ({"every": "5s"}, "every", "missing-key"),
+        ({"at": "5s", "duration": "5s", "every": "5s"}, "every", "out-of-range"),
+        ({"at": "5s", "duration": "0s"}, "duration", "out-of-range"),
+        ({"at": "5s", "duration": "1s", "interval": "1s"}, "interval", "conflict"),
     ],
 )
-def test_wrong_option_is_refused_by_every_fault(fault, options, message):
-    if options == {"at": "5s"} and fault in ("restart", "upgrade", "replace", "run"):
-        return  # which know by themselves how long they last
-    with pytest.raises(ValueError, match=message):
-        REGISTRY[fault](NEEDED.get(fault, {}) | options, Random(1), SECOND, fault)
+def test_every_fault_rejects_an_invalid_schedule(fault, options, path, code):
+    assert option_errors(package, fault, **options) == [(path, code)]
+
+
+@pytest.mark.parametrize(
+    "fault", sorted(REGISTRY.keys() - {"restart", "upgrade", "replace", "exec"})
+)
+def test_fixed_start_requires_a_duration_unless_the_fault_has_its_own(fault):
+    assert option_errors(package, fault, at="5s") == [("at", "missing-key")]
+
+
+@pytest.mark.parametrize("fault", sorted(REGISTRY))
+def test_every_fault_rejects_an_unknown_target(fault):
+    code = "unknown-key" if fault in ("exec", "move-shards") else "unknown-name"
+    assert option_errors(package, fault, targets="heda") == [("targets", code)]
 
 
 @pytest.mark.parametrize(
@@ -240,23 +276,22 @@ def test_wrong_option_is_refused_by_every_fault(fault, options, message):
         ("slow", "delay", "1ns"),
         ("packet", "jitter", "999us"),
         ("slow-disk", "delay", "1us"),
-        ("bump-clock", "by", "-1ns"),
+        ("bump-clock", "delta", "-1ns"),
         ("strobe-clock", "delta", "10us"),
     ],
 )
 def test_fault_that_nobody_could_notice_is_refused(fault: str, option: str, value: str) -> None:
-    with pytest.raises(ValueError, match=f"^{option}: expected at least 1ms"):
-        package(fault, **{option: value})
+    assert option_errors(package, fault, **{option: value}) == [(option, "out-of-range")]
 
 
 def test_changes_of_members_are_healed_last_and_nodes_before_members() -> None:
-    whole = compose([package("member"), package("kill", wipe=True), package("partition")])
+    whole = compose([package("membership"), package("kill", wipe=True), package("partition")])
     assert [op.f for op in whole.final_generator] == ["stop-partition", "start", "grow"]
     assert whole.nemesis.asks == {"add-node", "remove-node"}
 
 
 def test_expendable_nodes_leave_a_majority_up_and_connected_whatever_else_is_hit() -> None:
-    faults = [package(f, seed=i, targets="expendable", interval="1s") for i, f in enumerate(OUT)]
+    faults = [package(f, seed=i, targets="quorum-safe", interval="1s") for i, f in enumerate(OUT)]
     for n in (3, 5):
         hit: dict[str, tuple[str, ...]] = {}  # by fault
         out = []

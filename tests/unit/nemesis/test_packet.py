@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.support.fakes.fault_cluster import World, package
+from tests.support.options import option_errors
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.nemesis import CLIENTS, Role, Shape
-from weaklink.nemesis.network import Packet, behaviour_of
+from weaklink.nemesis.network import Packet, PacketOptions
 
 SLOW = {"delay": 50 * MS, "jitter": 10 * MS}
 
@@ -56,34 +58,35 @@ def test_report_says_what_was_done_and_what_came_of_it():
 
 
 def test_behaviour_is_a_delay_of_50_ms_unless_told():
-    assert behaviour_of({}) == SLOW
-    assert behaviour_of({"loss": 0.2}) == {"loss": 0.2}
-    assert behaviour_of({"delay": "80ms"}) == {"delay": 80 * MS}
+    assert convert_options(PacketOptions, {}).link_shape() == SLOW
+    assert convert_options(PacketOptions, {"loss": 0.2}).link_shape() == {"loss": 0.2}
+    assert convert_options(PacketOptions, {"delay": "80ms"}).link_shape() == {"delay": 80 * MS}
     world = World(3)
     assert world.do(package("slow").nemesis, "start-packet", ["n1"]).shape.endswith("50 ms ± 10 ms")
 
 
 @pytest.mark.parametrize(
-    ("options", "message"),
+    ("options", "path", "code"),
     [
-        ({"loss": 2}, "loss: expected a share from 0 to 1, got 2"),
-        ({"loss": "10%"}, "loss: expected a share"),
-        ({"delay": "5 parsecs"}, "delay: not a duration: '5 parsecs'"),
-        ({"delay": [1]}, "delay: expected a duration"),
-        ({"delay": 0, "loss": 0}, "this disturbs nothing"),
-        ({"links": "n1"}, "links: expected pairs"),
-        ({"links": [["n1"]]}, "links: expected two nodes"),
-        ({"links": [["n1", "n1"]]}, "no link to itself"),
-        ({"links": [["n1", "x"]]}, "links: expected two nodes"),
-        ({"links": [["n1", "n2"]], "targets": "one"}, "not both"),
-        ({"clients": 1}, "clients: expected true or false"),
-        ({"latency": "5ms"}, "unknown option 'latency'"),
-        ({"dealy": "5ms"}, "did you mean 'delay'"),
+        ({"loss": 2}, "loss", "out-of-range"),
+        ({"loss": True}, "loss", "wrong-type"),
+        ({"delay": "5 parsecs"}, "delay", "invalid-value"),
+        ({"delay": [1]}, "delay", "wrong-type"),
+        ({"delay": 0, "loss": 0}, "delay", "invalid-value"),
+        ({"duplicate_delay": "1s"}, "duplicate_delay", "missing-key"),
+        ({"links": "n1"}, "links", "wrong-type"),
+        ({"links": []}, "links", "out-of-range"),
+        ({"links": [["n1"]]}, "links.0", "invalid-value"),
+        ({"links": [["n1", "n1"]]}, "links", "invalid-value"),
+        ({"links": [["n1", "x"]]}, "links", "unknown-name"),
+        ({"links": [["n1", "n2"]], "targets": "one"}, "links", "conflict"),
+        ({"links": [["n1", "n2"]], "clients": False}, "links", "conflict"),
+        ({"clients": 1}, "clients", "wrong-type"),
+        ({"dealy": "5ms"}, "dealy", "unknown-key"),
     ],
 )
-def test_wrong_option_is_refused(options, message):
-    with pytest.raises(ValueError, match=message):
-        package("packet", **options)
+def test_invalid_option_is_rejected(options, path, code):
+    assert option_errors(package, "packet", **options) == [(path, code)]
 
 
 def test_target_is_resolved_when_the_fault_begins():

@@ -10,7 +10,7 @@ from weaklink.nemesis.restore import Restore
 
 def test_all_nodes_end_before_the_first_begins_anew():
     world = World(3)
-    run(world, [package("restore", targets="n2", at="2s", for_="3s")], 20 * SECOND)
+    run(world, [package("restore", targets="n2", at="2s", duration="3s")], 20 * SECOND)
     kinds = [type(act) for act in world.acts]
     assert kinds == [Save, *[Terminate] * 3, *[Load] * 3, *[Start] * 3]
     assert world.acts[0] == Save("n2") and world.began_anew == {*world.nodes} and world.is_whole
@@ -19,9 +19,9 @@ def test_all_nodes_end_before_the_first_begins_anew():
 def test_nodes_that_others_hold_begin_anew_too_and_are_left_to_them():
     world = World(3)
     faults = [
-        package("restore", at="2s", for_="3s"),
-        package("pause", targets="n1", at="3s", for_="9s"),
-        package("kill", targets="n3", at="4s", for_="9s"),
+        package("restore", at="2s", duration="3s"),
+        package("pause", targets="n1", at="3s", duration="9s"),
+        package("kill", targets="n3", at="4s", duration="9s"),
     ]
     run(world, faults, 30 * SECOND)
     assert world.acts.count(Kill("n1")) == 1 and world.acts.count(Start("n3")) == 1

@@ -13,7 +13,9 @@ NEW = {"version": 2}
 
 def test_rolling_restart_takes_one_node_at_a_time_and_begins_with_the_next_a_time_later():
     world = World(3)
-    found = run(world, [package("restart", targets="all", at="2s", each="3s")], 30 * SECOND)
+    found = run(
+        world, [package("restart", targets="all", at="2s", node_interval="3s")], 30 * SECOND
+    )
     ended = [act.node for act in world.acts if isinstance(act, Terminate)]
     assert sorted(ended) == ["n1", "n2", "n3"]
     back = [Start(node, serves=True) for node in ended]
@@ -42,7 +44,7 @@ def test_upgrade_without_an_end_stays():
 
 def test_upgrade_for_a_time_begins_the_way_back_when_all_are_upgraded():
     world = World(3)
-    parts = [package("upgrade", targets="all", at="2s", for_="5s", each="1s")]
+    parts = [package("upgrade", targets="all", at="2s", duration="5s", node_interval="1s")]
     found = run(world, parts, 30 * SECOND)
     assert world.is_whole and world.versions == {node: {} for node in world.nodes}
     when = [(op.f, op.time // SECOND, *report.targets) for op, report in found[:-1]]
@@ -54,9 +56,9 @@ def test_upgrade_for_a_time_begins_the_way_back_when_all_are_upgraded():
 def test_node_that_another_fault_kills_meanwhile_comes_back_upgraded_and_is_rolled_back():
     world = World(3)
     faults = [
-        package("upgrade", targets="n1", at="2s", for_="20s"),
-        package("kill", targets="n1", at="5s", for_="2s"),
-        package("kill", "late", targets="n1", at="21s", for_="5s"),
+        package("upgrade", targets="n1", at="2s", duration="20s"),
+        package("kill", targets="n1", at="5s", duration="2s"),
+        package("kill", "late", targets="n1", at="21s", duration="5s"),
     ]
     run(world, faults, 40 * SECOND)
     assert world.is_whole and world.versions == {"n1": {}}
@@ -74,7 +76,7 @@ def test_upgrade_stops_at_a_node_that_does_not_come_up_which_goes_back():
 def test_way_back_stops_at_a_node_that_does_not_come_up_and_all_stay_upgraded():
     world = World(3)
     world.refused.append({})
-    found = run(world, [package("upgrade", targets="all", at="2s", for_="5s")], 60 * SECOND)
+    found = run(world, [package("upgrade", targets="all", at="2s", duration="5s")], 60 * SECOND)
     assert world.is_whole and world.versions == dict.fromkeys(world.nodes, NEW)
     assert [op.f for op, _ in found] == ["upgrade"] * 3 + ["roll-back"] * 2
     assert (found[3][1].targets, found[3][1].why) == ((), "it does not start")

@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from tests.support.fakes.fault_cluster import World
+from tests.support.fakes.fault_cluster import World, package
+from tests.support.options import option_errors
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.nemesis import Role, View
 from weaklink.harness.runner.build import load_plan
@@ -90,35 +91,33 @@ def test_draws_go_through_all_alternatives_before_any_comes_again():
 
 
 @pytest.mark.parametrize(
-    ("targets", "message"),
+    ("targets", "code"),
     [
-        ("leadr", "did you mean 'leader'"),
-        ("n01", "unknown target 'n01'"),
-        (["one", "majorty"], "did you mean 'majority'"),
-        ([], "no node is named"),
-        ([["n1", "x"]], "expected a node's name"),
-        (["n1", "n1"], "named twice"),
-        (7, "unknown target 7"),
-        ({"n1": ["n2"]}, "unknown target"),
+        ("leadr", "unknown-name"),
+        ("n01", "unknown-name"),
+        (["one", "majorty"], "unknown-name"),
+        ([], "invalid-value"),
+        ([["n1", "x"]], "unknown-name"),
+        (["n1", "n1"], "invalid-value"),
+        (7, "wrong-type"),
+        ({"n1": ["n2"]}, "wrong-type"),
     ],
 )
-def test_wrong_target_is_refused_with_the_nearest_right_one(targets, message):
-    with pytest.raises(ValueError, match=message):
-        target.check(targets)
+def test_invalid_target_is_rejected(targets, code):
+    assert option_errors(package, "kill", targets=targets) == [("targets", code)]
 
 
 @pytest.mark.parametrize(
-    ("grudge", "message"),
+    ("grudge", "path", "code"),
     [
-        ({"n1": "n2"}, "targets.n1: expected the nodes it refuses"),
-        ({"n1": ["n1"]}, "always hears itself"),
-        ({"leader": ["n1"]}, "expected a node's name"),
-        ({"n1": ["x"]}, "targets.n1: expected a node's name"),
+        ({"n1": "n2"}, "targets.n1", "wrong-type"),
+        ({"n1": ["n1"]}, "targets", "invalid-value"),
+        ({"leader": ["n1"]}, "targets", "unknown-name"),
+        ({"n1": ["x"]}, "targets", "unknown-name"),
     ],
 )
-def test_wrong_grudge_map_is_refused(grudge, message):
-    with pytest.raises(ValueError, match=message):
-        target.check(grudge, grudges=True)
+def test_invalid_grudge_is_rejected(grudge, path, code):
+    assert option_errors(package, "partition", targets=grudge) == [(path, code)]
 
 
 def test_role_that_several_groups_have_is_drawn_among_the_newest_of_each() -> None:

@@ -123,7 +123,7 @@ class Filtered(Fabric):
     def able(self, action: Cut | Shape) -> str:
         """Without netem nobody delays, doubles or reorders; and it doubles at once."""
         if isinstance(action, Shape) and action.late:
-            return "a kernel doubles at once: `late` takes `options: {fabric: proxy}`"
+            return "a kernel doubles at once: `duplicate_delay` takes `options: {fabric: proxy}`"
         if (
             self._no_netem
             and isinstance(action, Shape)

@@ -51,7 +51,7 @@ def test_clocks_and_disks_are_left_to_plans_that_have_them(seeds: Seeds) -> None
 def test_a_fault_that_waits_for_a_moment_comes_soon_after_it(seeds: Seeds) -> None:
     base = plans("raft-[kp]*.yaml")
     faults = [fault for seed in seeds(50) for fault in drawn(base, seed).nemesis]
-    assert max(duration(fault.options.get("after", 0)) for fault in faults) < SECOND
+    assert max(duration(fault.options.get("trigger_delay", 0)) for fault in faults) < SECOND
 
 
 @pytest.mark.usefixtures("here")
@@ -74,11 +74,11 @@ def test_a_mistake_is_found_and_kept_with_the_command_that_draws_it_again(
 def test_faults_of_services_name_their_service_and_wait_for_no_role_that_never_changes() -> None:
     base = [load_plan(bundled_plan("fixed/saq"), ["driver=sim"])]
     faults = [fault for seed in range(60) for fault in drawn(base, seed).nemesis]
-    awaited = [fault.options["when"] for fault in faults if "when" in fault.options]
+    awaited = [fault.options["trigger"] for fault in faults if "trigger" in fault.options]
     assert awaited
     assert not [moment for moment in awaited if isinstance(moment, str)]
     killed = {str(fault.options["targets"]).rstrip("1") for fault in faults if fault.name == "kill"}
-    assert killed - {"that-node"} == {"api", "db", "worker"}
+    assert killed - {"trigger-node"} == {"api", "db", "worker"}
 
 
 def test_no_more_configurations_are_drawn_than_clients_can_write() -> None:

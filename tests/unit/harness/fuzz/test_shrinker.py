@@ -99,7 +99,13 @@ def history_of(plan: Plan) -> History:
 def planted(bug: str, workload: str) -> Plan:
     """Leaders of Raft are cut off, and other faults come that the bug does not need."""
     faults = [
-        {"fault": "partition", "targets": "leader", "at": "1s", "for": "1s", "every": "1500ms"},
+        {
+            "fault": "partition",
+            "targets": "leader",
+            "at": "1s",
+            "duration": "1s",
+            "every": "1500ms",
+        },
         {"fault": "packet", "targets": "n3", "delay": "2ms", "interval": "500ms"},
     ]
     plan: dict[str, Any] = {
@@ -151,7 +157,7 @@ def test_listed_operations_give_the_same_history(workload: str) -> None:
 def test_a_lower_threshold_takes_fewer_operations() -> None:
     """No snapshot is taken before 60 entries, unless the setting changes."""
     system = {"name": "raft", "bug": "image-forgets-vote", "snapshot_every": 60}
-    kill = {"fault": "kill", "targets": "all", "at": "1500ms", "for": "50ms", "every": "700ms"}
+    kill = {"fault": "kill", "targets": "all", "at": "1500ms", "duration": "50ms", "every": "700ms"}
     plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
     first, tries = first_run(load_plan(plan | {"time_limit": "3s", "recovery": "1s"}))
     small = shrunk(first, tries, lambda: tries.count / 80)

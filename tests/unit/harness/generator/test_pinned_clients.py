@@ -20,8 +20,8 @@ PLAN = {
     "system": "raft",
     "workload": {"name": "register", "keys": 2},
     "nemesis": [
-        {"fault": "partition", "targets": "n2", "clients": True, "at": "1s", "for": "500ms"},
-        {"fault": "pause", "targets": "n3", "at": "2s", "for": "500ms"},
+        {"fault": "partition", "targets": "n2", "clients": True, "at": "1s", "duration": "500ms"},
+        {"fault": "pause", "targets": "n3", "at": "2s", "duration": "500ms"},
     ],
     "time_limit": "3s",
     "rate": 100,
@@ -51,7 +51,7 @@ def test_they_rest_until_a_fault_and_then_stay_where_it_was() -> None:
 
 
 def test_writes_go_out_while_others_wait_and_some_are_left_for_later() -> None:
-    pause = {"fault": "pause", "targets": "all", "at": "500ms", "for": "3s"}
+    pause = {"fault": "pause", "targets": "all", "at": "500ms", "duration": "3s"}
     ops = asked(system={"name": "raft", "timeout": "3s"}, nemesis=[pause])
     times = [op.time for op in ops if op.f == "write" and thread(op) >= 4]
     assert len(times) == 6

@@ -52,7 +52,7 @@ promises:
       always:
         {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", finds: nothing}
 logs: {never: ["${TOKEN}"]}
-nemesis: [{fault: run, command: [sh, -c, 'echo "$0"; exit 1', "${TOKEN}"], at: 100ms}]
+nemesis: [{fault: exec, command: [sh, -c, 'echo "$0"; exit 1', "${TOKEN}"], at: 100ms}]
 time_limit: 300ms
 recovery: 100ms
 """
@@ -153,7 +153,7 @@ workload: register
 logs: {never: [panic], except: ["${B}"]}
 nemesis:
   - kill
-  - {fault: run, command: [migrate, "${C}"]}
+  - {fault: exec, command: [migrate, "${C}"]}
   - {fault: upgrade, to: {environment: {KEY: "${D}"}}}
 """)
     plan = read_plan(Path("p.yaml"), environ={name: f"9Xq-{name}-live" for name in "ABCD"})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pickle
 import sys
+from functools import wraps
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -36,7 +37,7 @@ def plan(system: str = "craq", *, workload: str = "register", **fault: Any) -> P
 
 @pytest.mark.parametrize("driver", ["sim", "live"])
 def test_clients_work_until_the_time_limit_also_where_the_faults_end_before(driver: str) -> None:
-    cut = Named("partition", {"targets": "n1", "at": "1s", "for": "1s"})
+    cut = Named("partition", {"targets": "n1", "at": "1s", "duration": "1s"})
     plan = Plan("x", Named("toy"), Named("register"), driver=driver, nemesis=(cut,), rate=100)
     history = play(build.test(replace(plan, time_limit=4 * SECOND)).generator, plan.concurrency)
     last = max(op.time for op in history if op.f == "write")
@@ -54,28 +55,30 @@ def test_workload_that_the_system_cannot_do_is_refused(monkeypatch: pytest.Monke
 
 def test_fault_that_the_system_cannot_do_is_refused() -> None:
     cannot = "'toy' cannot do add-node, remove-node, which"
-    assert build.validate(plan("toy", fault="member")) == [("nemesis.0", f"{cannot} member needs")]
+    assert build.validate(plan("toy", fault="membership")) == [
+        ("nemesis.0", f"{cannot} membership needs")
+    ]
     assert build.validate(plan("toy", fault="kill", wipe=True)) == [
         ("nemesis.0", f"{cannot} kill needs")
     ]
     assert build.validate(plan("toy", fault="kill")) == []
-    assert build.validate(plan("raft", fault="member")) == []
+    assert build.validate(plan("raft", fault="membership")) == []
 
 
 def test_move_where_there_are_too_few_chains_is_told_how_many_it_takes() -> None:
-    assert build.validate(plan(fault="move")) == [
+    assert build.validate(plan(fault="move-shards")) == [
         (
             "nemesis.0",
-            "'craq' cannot do begin-move, move-range, which move needs: that takes "
+            "'craq' cannot do begin-move, move-range, which move-shards needs: that takes "
             "`chains: 2` or more",
         )
     ]
     two = Named("craq", {"chains": 2})
-    assert build.validate(replace(plan(fault="move", shards=3), system=two)) == [
+    assert build.validate(replace(plan(fault="move-shards", shards=3), system=two)) == [
         ("nemesis.0.shards", "3 are asked for, but 'craq' has 2 here")
     ]
-    assert build.validate(replace(plan(fault="move", shards=2), system=two)) == []
-    assert build.validate(replace(plan(fault="move"), system=two)) == []
+    assert build.validate(replace(plan(fault="move-shards", shards=2), system=two)) == []
+    assert build.validate(replace(plan(fault="move-shards"), system=two)) == []
 
 
 def test_option_of_the_workload_that_the_system_is_given_otherwise_is_refused() -> None:
@@ -208,8 +211,8 @@ def test_an_expectation_of_a_check_that_is_not_made_is_a_mistake() -> None:
 
 def test_of_two_nodes_none_is_expendable() -> None:
     for fault in ("kill", "partition"):
-        of_two = replace(plan(fault=fault, targets="expendable"), nodes=2)
-        why = "no node is expendable: that takes 3 nodes or more"
+        of_two = replace(plan(fault=fault, targets="quorum-safe"), nodes=2)
+        why = "`quorum-safe` requires at least 3 nodes"
         assert build.validate(of_two) == [("nemesis.0.targets", why)]
         assert build.validate(replace(of_two, nodes=3)) == []
 
@@ -304,7 +307,7 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     (tmp_path / "counted.py").write_text(COUNTED)
     (tmp_path / "counted.yaml").write_text(
         "{system: 'counted:system', workload: 'counted:workload', checkers: ['counted:checker'],"
-        " nemesis: {fault: pause, at: 1s, for: 1s}, nodes: 1, time_limit: 3s, rate: 50,"
+        " nemesis: {fault: pause, at: 1s, duration: 1s}, nodes: 1, time_limit: 3s, rate: 50,"
         " require: {during_faults: 0}}"
     )
     monkeypatch.chdir(tmp_path)
@@ -313,7 +316,7 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     log: list[str] = import_module("counted").BUILT
 
     def noting(what: str, make: Any) -> Any:
-        return lambda *given: (log.append(what), make(*given))[1]
+        return wraps(make)(lambda *given: (log.append(what), make(*given))[1])
 
     monkeypatch.setitem(FAULTS, "pause", noting("fault", FAULTS["pause"]))
     monkeypatch.setattr(validation, "of_fault", noting("validated", validation.of_fault))

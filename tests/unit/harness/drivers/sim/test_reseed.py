@@ -11,7 +11,7 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
-COPIES = {"fault": "packet", "targets": "all", "duplicate": 0.5, "at": "1s", "for": "100ms"}
+COPIES = {"fault": "packet", "targets": "all", "duplicate": 0.5, "at": "1s", "duration": "100ms"}
 PLAN = {"system": "toy", "workload": "register", "time_limit": "2s", "rate": 50, "recovery": 0}
 
 

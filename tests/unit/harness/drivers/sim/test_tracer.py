@@ -17,7 +17,7 @@ from weaklink.harness.store.causal_trace import Step, load_trail
 from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.raft import Raft
 
-RESTART = {"fault": "kill", "targets": "all", "at": "1s", "for": "100ms"}
+RESTART = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
 FORGETS = {
     "system": {"name": "raft", "bug": "vote-not-persisted"},
     "nemesis": [RESTART],
@@ -61,7 +61,7 @@ def test_a_step_that_waited_for_the_disk_is_blamed_and_not_one_that_came_meanwhi
     words = {
         "system": {"name": "craq", "chains": 2, "bug": "move-twice"},
         "workload": {"name": "cas-register", "keys": 12},
-        "nemesis": [{"fault": "move", "interval": "300ms", "slots": 16}],
+        "nemesis": [{"fault": "move-shards", "interval": "300ms", "slots": 16}],
     }
     steps = steps_of(ran(tmp_path, **words, seed=1, nodes=6, concurrency=12, rate=120))
     assert "Takeover" in min(steps, key=lambda step: step.rank).got

@@ -1,0 +1,49 @@
+"""Options that faults share: when a fault is injected, and which nodes it targets."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import UNSET, Struct, UnsetType
+
+from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
+from weaklink.harness.faults.triggers import ScheduleOptions
+from weaklink.nemesis import target
+
+NodeTargets = str | list[str | list[str]]
+
+
+class Fault(Struct, frozen=True):
+    """A nemesis, with the names (`f`) of the operations that start and stop its fault."""
+
+    nemesis: Nemesis
+    start: str
+    stop: str
+
+
+class FaultOptions(ScheduleOptions):
+    """The base class of the options of every built-in fault."""
+
+    def effective_targets(self) -> Any:
+        """Return the targets from which each start operation takes one."""
+        return "one" if self.trigger is UNSET else TRIGGER_NODE
+
+
+class TargetedOptions(FaultOptions):
+    """Options of a fault that targets nodes.
+
+    Attributes:
+        targets: A node (`n1`), a role (`leader`), a count (`one`, `minority`, `all`) or a
+            service (`db`, `db.leader`). Each injection picks one entry of a list; a list of node
+            names, or a nested list, is hit together. The default is `one`, or `trigger-node` if
+            the fault has a `trigger`.
+    """
+
+    targets: NodeTargets | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        target.check(self.effective_targets())
+
+    def effective_targets(self) -> Any:
+        return super().effective_targets() if self.targets is UNSET else self.targets
