@@ -181,7 +181,8 @@ def _judged(trial: Trial, outcome: RunResult) -> Trial:
     if wrong:  # a broken invariant ends the run: what others say of its end follows from that
         name, judgement = next((w for w in wrong if w[0] == "invariants"), wrong[0])
         cause = judgement.cause or f"{name} {judgement.verdict}, expected {judgement.expected}"
-        is_ours = " in weaklink.bugs." in cause
+        raised_in = (str(finding.details.get("function", "")) for finding in judgement.findings)
+        is_ours = any(function.startswith("weaklink.bugs.") for function in raised_in)
         assert not is_ours, f"a mistake in what is planted, and no catch: {cause}"
     ok = outcome.results["stats"].data.get("ok", 0) if "stats" in outcome.results else 0
     unknown = any(

@@ -168,8 +168,9 @@ def _why(output: bytes) -> str:
         for name, result in told.get("results", {}).items()
         if result["verdict"] != result["expected"]
     ]
-    notes = json.loads((Path(told["folder"]) / "results.json").read_text())["notes"]
-    return " ".join("; ".join(wrong or notes).split())
+    saved = json.loads((Path(told["folder"]) / "results.json").read_text())
+    remarks = [remark["message"] for remark in (saved["error"], *saved["notes"]) if remark]
+    return " ".join("; ".join(wrong or remarks).split())
 
 
 def left(token: str) -> Sequence[str]:

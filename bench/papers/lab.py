@@ -140,7 +140,7 @@ def _at(node: NodeId, op: Op) -> Op:
 def _invariants(ending: Ending) -> Judged:
     verdict = Verdict.VALID if ending.violation is None else Verdict.INVALID
     checked = {"checked": ending.figures.get("invariants_checked", 0)}
-    return Judged(verdict, Verdict.VALID, ending.violation, checked)
+    return Judged(verdict, Verdict.VALID, str(ending.violation or "") or None, checked)
 
 
 # How a figure was obtained

@@ -1,41 +1,145 @@
-"""What can go wrong, in four kinds that are never mixed.
+"""Exceptions that Weaklink raises on purpose, and their representation as data.
 
 WeaklinkError
-├── UserError        a plan, an argument or a file that is not right: exit code 254
-│   ├── PlanError    every mistake of a plan, each `file:line: field: what`
-│   └── HistoryError a history that cannot be read, `file:line: what`
-├── InfrastructureError       the machine or a node did not do its part: exit code 255
-│   └── PortTaken    another program has a node's port, so that it cannot start
-└── InvariantViolated  a core broke a promise of its protocol: the checker `invariants` is invalid
+├── UserError            invalid plan, argument or file: exit code 254
+│   ├── PlanError        all errors in a plan
+│   └── HistoryError     a history that cannot be read
+├── InfrastructureError  a host, process or node failed: exit code 255
+└── InvariantViolated    a state machine violated an invariant: `invariants` is invalid
 
-The outcome of an operation is data, not an exception: ok, fail, or info with a code of OUTCOMES.
+Every error has a stable `code` and typed `fields`. Programs use those, and never the message.
+The outcome of an operation is not an exception: it is ok, fail, or info with a code in OUTCOMES.
 """
 
 from __future__ import annotations
 
 import sysconfig
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from difflib import get_close_matches
+from traceback import walk_tb
+from typing import Any, Self, TypedDict, Unpack
+
+from weaklink.harness.base.error_codes import ErrorCode
+
+
+class ErrorFields(TypedDict, total=False):
+    """The structured details of an error. Each error sets those that apply.
+
+    Attributes:
+        node: The node or job that failed.
+        host: The host on which the error occurred.
+        program: The program, library or file that is missing or that failed.
+        operation: The name of the client operation that failed.
+        path: The file that contains the error.
+        line: The line in `path`, starting at 1.
+        port: The TCP port.
+        errno: The operating system's error number.
+        exit_status: The exit code of a process, or the negated number of the signal that ended it.
+        log_path: The log file of the process.
+        log_tail: The last lines of that log.
+        output: Text from another program or from user code, such as a command's error output.
+        exception: The type of an unexpected exception.
+        function: The qualified name of the function that raised that exception.
+        peers_down: Whether other nodes were down or partitioned when the node failed.
+        time_ns: When the error occurred, since the start of the run.
+        hint: Advice on what to do next.
+    """
+
+    node: str
+    host: str
+    program: str
+    operation: str
+    path: str
+    line: int
+    port: int
+    errno: int | None
+    exit_status: int | None
+    log_path: str
+    log_tail: str
+    output: str
+    exception: str
+    function: str
+    peers_down: bool
+    time_ns: int
+    hint: str
+
+
+@dataclass(frozen=True)  # Not a Struct: `weaklink --help` must not import msgspec.
+class ErrorInfo:
+    """An error as data, for results, JSON output and messages between processes.
+
+    Attributes:
+        code: A stable identifier: an `ErrorCode`, or the code of a system's invariant.
+        message: What went wrong, without the log lines and the hint.
+        fields: The structured details.
+    """
+
+    code: str
+    message: str
+    fields: ErrorFields = field(default_factory=ErrorFields)
+
+    def __str__(self) -> str:
+        """Return the message, followed by the end of the log and the hint."""
+        text, fields = self.message, self.fields
+        if "log_tail" in fields:
+            text += f"; last lines of {fields.get('log_path', 'its log')}: {fields['log_tail']}"
+        return f"{text}\n{fields['hint']}" if fields.get("hint") else text
+
+    def with_context(self, prefix: str = "", **fields: Unpack[ErrorFields]) -> ErrorInfo:
+        """Return a copy with `prefix` before the message, and with additional fields."""
+        message = f"{prefix}: {self.message}" if prefix else self.message
+        return ErrorInfo(self.code, message, self.fields | fields)
 
 
 class WeaklinkError(Exception):
-    """Anything this project raises on purpose."""
+    """The base class of all exceptions that Weaklink raises on purpose.
+
+    Args:
+        message: What went wrong.
+        code: A stable kebab-case identifier. The default depends on the subclass.
+        **fields: The structured details; see `ErrorFields`.
+    """
+
+    code: str = ErrorCode.INTERNAL_ERROR
+
+    def __init__(self, message: str, *, code: str = "", **fields: Unpack[ErrorFields]) -> None:
+        self.info = ErrorInfo(str(code or self.code), message, fields)
+        self.code = self.info.code
+        super().__init__(str(self.info))
+
+    @classmethod
+    def from_info(cls, info: ErrorInfo) -> Self:
+        """Create the exception for an error that was passed as data."""
+        return cls(info.message, code=info.code, **info.fields)
+
+    def with_context(self, prefix: str = "", **fields: Unpack[ErrorFields]) -> Self:
+        """Return an error with the same code, `prefix` before the message, and more fields."""
+        return self.from_info(self.info.with_context(prefix, **fields))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle without calling `__init__`, whose parameters differ between subclasses."""
+        return _restore_error, (type(self), self.args), self.__dict__
+
+
+def _restore_error(cls: type[WeaklinkError], args: tuple[object, ...]) -> WeaklinkError:
+    return cls.__new__(cls, *args)
 
 
 class UserError(WeaklinkError):
-    """The user's mistake; the message names the place."""
+    """An argument, plan or file is not valid. The message says where."""
+
+    code: str = ErrorCode.INVALID_ARGUMENT
 
 
 class PlanError(UserError):
-    """All that is wrong with a plan, at once."""
+    """All errors in a plan."""
+
+    code: str = ErrorCode.INVALID_PLAN
 
     def __init__(self, mistakes: Sequence[str]) -> None:
         super().__init__("\n".join(mistakes))
         self.mistakes = tuple(mistakes)
-
-    def __reduce__(self) -> tuple[type[PlanError], tuple[tuple[str, ...]]]:
-        """So that another process can send it."""
-        return type(self), (self.mistakes,)
 
 
 class PlanDeprecationWarning(FutureWarning):
@@ -43,19 +147,46 @@ class PlanDeprecationWarning(FutureWarning):
 
 
 class HistoryError(UserError):
-    """A history that cannot be read; names file and line."""
+    """A history cannot be read. The message names the file and the line."""
+
+    code: str = ErrorCode.INVALID_HISTORY
 
 
 class InfrastructureError(WeaklinkError):
-    """The machine or a process did not do its part; the message has the last lines of its log."""
+    """A host, a process or a node failed. There is no default code."""
 
-
-class PortTaken(InfrastructureError):
-    """Another program has a port that a node needs: nobody may blame the node."""
+    def __init__(self, message: str, *, code: str, **fields: Unpack[ErrorFields]) -> None:
+        super().__init__(message, code=code, **fields)
 
 
 class InvariantViolated(WeaklinkError):
-    """A core broke a promise of its protocol, seen inside the simulator."""
+    """A state machine violated an invariant of its protocol during a simulated run.
+
+    Give each invariant its own `code`, such as "election-safety". Violations with the same code
+    count as one failure. Without a code, they are grouped by their message, ignoring numbers and
+    node names.
+    """
+
+    code: str = ErrorCode.INVARIANT_VIOLATED
+
+
+def describe_exception(error: BaseException) -> ErrorInfo:
+    """Convert any exception to data.
+
+    An unexpected exception is a `user-code-error` if the user's code was on the stack, and an
+    `internal-error` otherwise.
+    """
+    if isinstance(error, WeaklinkError):
+        return error.info
+    name, place = type(error).__name__, raised_at(error)
+    first_line = shortened("".join(str(error).splitlines()[:1]))
+    fields = ErrorFields(exception=name, output=first_line)
+    for frame, _ in walk_tb(error.__traceback__):
+        fields["function"] = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
+    if isinstance(error, OSError):
+        fields["errno"] = error.errno
+    code = ErrorCode.USER_CODE_ERROR if place else ErrorCode.INTERNAL_ERROR
+    return ErrorInfo(str(code), f"{name}{': ' if first_line else ''}{first_line}{place}", fields)
 
 
 def raised_at(error: BaseException) -> str:

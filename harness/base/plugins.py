@@ -6,6 +6,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 
 # Earlier versions were imported under these top-level names.
@@ -24,9 +25,9 @@ def own(where: str) -> Any:
             hint = f"; {error.name}.py is here: put PYTHONPATH=. before the command"
         elif error.name in OLD_NAMES:
             hint += "; if you meant Weaklink's package, import its public names from `weaklink`"
-        raise UserError(f"{error}{hint}") from error
+        raise UserError(f"{error}{hint}", code=ErrorCode.IMPORT_FAILED) from error
     except (ImportError, AttributeError, TypeError, ValueError, SyntaxError) as error:
-        raise UserError(str(error)) from error
+        raise UserError(str(error), code=ErrorCode.IMPORT_FAILED) from error
 
 
 def of_checkout(name: str, whose: str = "") -> Any:
@@ -38,4 +39,6 @@ def of_checkout(name: str, whose: str = "") -> Any:
         if error.name not in OF_CHECKOUT:
             raise
         what = "planted bugs and papers' measurements come with a checkout of the project only"
-        raise UserError(f"{whose}{what} (pip install -e CHECKOUT)") from error
+        raise UserError(
+            f"{whose}{what} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
+        ) from error

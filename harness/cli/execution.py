@@ -13,19 +13,26 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import HistoryError, InfrastructureError, UserError, WeaklinkError
+from weaklink.harness.base.errors import (
+    ErrorInfo,
+    HistoryError,
+    InfrastructureError,
+    UserError,
+    describe_exception,
+)
 from weaklink.harness.base.exit_codes import EXIT_BROKEN
 from weaklink.harness.base.install_hints import pip
-from weaklink.harness.cli.terminal import one_line, write_traceback
+from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import describe_system, system_name
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.error_findings import error_signature
 from weaklink.harness.store.run_directory import load_history, load_run, open_run, save_early
 from weaklink.harness.store.run_result import RunResult, unfinished
-from weaklink.harness.store.signature import reason
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -74,7 +81,7 @@ HERE = Hands()  # all of the work
 
 def attempt(plan: Plan, options: RunOptions) -> RunResult:
     """Run a plan once. A harness or machine that fails gives an
-    outcome with exit 255, the reason in its notes and the traceback in weaklink.log.
+    outcome with exit 255, its `error` set and the traceback in weaklink.log.
 
     Raises UserError, which is no run's fault (but not HistoryError: the history is our own), and
     KeyboardInterrupt with a note of what was kept.
@@ -98,15 +105,17 @@ def attempt(plan: Plan, options: RunOptions) -> RunResult:
         if isinstance(error, UserError) and not isinstance(error, HistoryError):
             raise
         secrets = Secrets(plan)
-        what = secrets.hidden(str(error) if isinstance(error, WeaklinkError) else one_line(error))
+        info = secrets.hidden(describe_exception(error))
         log = write_traceback(folder or results)
         secrets.hide_in([log] if log else [])
-        outcome = broken(plan, started, folder, command, what)
+        outcome = broken(plan, started, folder, command, info)
         if folder is not None:
             with suppress(UserError):
                 outcome = replace(outcome, ops=len(load_run(folder).history.calls))
         if log:
-            outcome = replace(outcome, notes=(f"{what} (all of it: {log})",))
+            outcome = replace(
+                outcome, notes=(RunNote(NoteCode.TRACEBACK_SAVED, f"the traceback is in {log}"),)
+            )
         if folder is None and outcome.failure not in known:  # to have its plan tried again
             with suppress(UserError):
                 folder = open_run(results, plan, started, command).path
@@ -132,7 +141,7 @@ def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
             {},
             system=describe_system(plan),
             command=outcome.command,
-            broke=outcome.notes[0],
+            error=outcome.error,
         )
 
 
@@ -140,10 +149,12 @@ def outcome_of(outcome: RunResult | InfrastructureError, plan: Plan, command: st
     """The outcome of a run, which is broken where its process was lost."""
     if isinstance(outcome, RunResult):
         return outcome
-    return broken(plan, datetime.now().astimezone(), None, command, str(outcome))
+    return broken(plan, datetime.now().astimezone(), None, command, outcome.info)
 
 
-def broken(plan: Plan, started: datetime, folder: Path | None, command: str, why: str) -> RunResult:
+def broken(
+    plan: Plan, started: datetime, folder: Path | None, command: str, error: ErrorInfo
+) -> RunResult:
     """The outcome of a run that the harness did not bring to its end."""
     return RunResult(
         plan=plan.name,
@@ -157,7 +168,7 @@ def broken(plan: Plan, started: datetime, folder: Path | None, command: str, why
         duration_s=round((datetime.now().astimezone() - started).total_seconds(), 3),
         ops=0,
         command=command,
-        failure=f"{system_name(plan)}: broke off: {reason(why, whole=True)}",
-        headline=unfinished(why),
-        notes=(why,),
+        failure=f"{system_name(plan)}: error: {error_signature(error)}",
+        headline=unfinished(error),
+        error=error,
     )

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.cli.commands.shrink import Smaller
@@ -125,7 +126,9 @@ def link(results: Path, name: str, address: str) -> None:
             known.setdefault(name, Failure()).link = address
             write_json(results / FAILURES, known)
     except OSError as error:
-        raise UserError(f"{results / FAILURES}: {error.strerror}") from None
+        raise UserError(
+            f"{results / FAILURES}: {error.strerror}", code=ErrorCode.RESULTS_UNREADABLE
+        ) from None
 
 
 @contextmanager

@@ -91,6 +91,8 @@ def paragraph(outcome: RunResult, plan: Plan) -> str:
     lines += [f"  {text}" for text in planted(plan, system, outcome.results, program())]
     lines += [f"  {text}" for text in reasons(outcome.results)]
     lines += [f"  {label:<8} {path}" for label, path in _files(outcome.folder)]
+    if outcome.error:
+        lines.append(f"  error [{outcome.error.code}]: {outcome.error}")
     lines += [f"  note: {note}" for note in outcome.notes]
     again = outcome.command
     if outcome.folder and _takes_variables(plan):  # which a new shell may not have

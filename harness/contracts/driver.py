@@ -10,7 +10,9 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
+from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.nemesis import Nemesis, View
 from weaklink.harness.contracts.properties import Promise
 from weaklink.harness.contracts.service_time import Costs
@@ -79,7 +81,9 @@ class SystemSpec(Struct, frozen=True):
 
 def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
     """For a system that nobody can make again."""
-    raise InfrastructureError("this system has no other version")
+    raise InfrastructureError(
+        "this system has no other version", code=ErrorCode.UPGRADE_UNAVAILABLE, node=node
+    )
 
 
 ClientWrapper = Callable[[ClientCore, NodeId, Random], ClientCore]
@@ -121,17 +125,23 @@ class Setup(Struct, frozen=True):
 
 
 class Ending(Struct, frozen=True):
-    """What a driver knows at the end: each node's dump, the invariant that was broken if one was,
-    and figures of its own (simulated messages, trace hash, ready time, memory of a node)."""
+    """What a driver knows at the end of a run.
+
+    Attributes:
+        dumps: The final state of each node.
+        violation: The invariant violation or node crash that ended a simulated run.
+        figures: The driver's metrics, such as message counts and the trace hash.
+        node_failures: Crashes and start-up failures that are attributed to the nodes.
+        infrastructure_errors: Failures that are not attributed to the nodes.
+        notes: Remarks that help the user to interpret the run.
+    """
 
     dumps: Mapping[NodeId, Dump]
-    violation: str | None = None
+    violation: ErrorInfo | None = None
     figures: Mapping[str, Any] = {}
-    unhealthy: Sequence[
-        str
-    ] = ()  # nodes that ended by themselves, with the last lines of their log
-    hindered: Sequence[str] = ()  # what went wrong through no fault of the nodes
-    notes: Sequence[str] = ()  # what else a reader of the run should know
+    node_failures: Sequence[ErrorInfo] = ()
+    infrastructure_errors: Sequence[ErrorInfo] = ()
+    notes: Sequence[RunNote] = ()
 
 
 class Status(Struct, frozen=True):

@@ -9,6 +9,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from enum import Enum
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import quote, quote_plus, unquote
@@ -16,7 +17,7 @@ from urllib.parse import quote, quote_plus, unquote
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.base.errors import CUT
+from weaklink.harness.base.errors import CUT, ErrorInfo
 from weaklink.harness.base.file_names import LOG
 from weaklink.harness.history.op import ASSERTION, LOGGED, NEMESIS, Op
 from weaklink.harness.plan.schema import Plan, dump_plan
@@ -76,6 +77,8 @@ class Secrets:
         return replace(op, value=value, error=error, observed=observed)
 
     def _hidden(self, value: Any) -> Any:
+        if isinstance(value, Enum):
+            return value
         if isinstance(value, str):
             value = self._hidden_at_cuts(value) if CUT in value else value
             return self._in_text.sub(lambda found: self._names[found[0]], value)
@@ -83,6 +86,9 @@ class Secrets:
             return type(value)(map(self._hidden, value))
         if isinstance(value, dict):
             return {self._hidden(name): self._hidden(part) for name, part in value.items()}
+        if isinstance(value, ErrorInfo):  # The code and the names of the fields are Weaklink's.
+            fields: Any = {name: self._hidden(part) for name, part in value.fields.items()}
+            return ErrorInfo(value.code, self._hidden(value.message), fields)
         if isinstance(value, Struct):
             return replace(value, **{k: self._hidden(v) for k, v in asdict(value).items()})
         return value

@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.store.run_directory import first_picture
 
 if TYPE_CHECKING:
@@ -29,13 +31,13 @@ def draw(
     duration: float,
     command: str,
     warning: str = "",
-    told: Sequence[str] = (),
-    broke: str = "",
-) -> list[str]:
+    told: Sequence[RunNote] = (),
+    error: ErrorInfo | None = None,
+) -> list[RunNote]:
     """Write report.html, timeline.svg, latency.svg, rate.svg and, for what is invalid,
     anomalies/<key or number>.svg and .html (a page to step through) into the run's folder; the
     first error's picture also as .png, with messages.svg where the run kept its messages. A run
-    that did not come out as expected, or that `broke` off for this reason, also gets its brief.
+    that did not come out as expected, or that ended in an `error`, also gets its brief.
 
     `duration` is in seconds; `command` runs it again; `warning` is said below the verdict, and
     `told`, what else is to be known of the run, at the end. Returns a note for each picture that
@@ -56,10 +58,16 @@ def draw(
     draw_anomalies = partial(anomaly_index.draw, folder, history, results, faults, notes)
     notes.try_("the anomalies", lambda: shown.extend(draw_anomalies()))
     tell = partial(failure_report.write, folder, plan, history, results, judged, command=command)
-    known = [*filter(None, [warning]), *told]
     notes.try_(
         failure_report.MARKDOWN,
-        partial(tell, system=system, picture=first_picture(folder), notes=known, broke=broke),
+        partial(
+            tell,
+            system=system,
+            picture=first_picture(folder),
+            notes=told,
+            warning=warning,
+            error=error,
+        ),
     )
     threads = plan.concurrency
     pictures: dict[str, Callable[[Path], None]] = {
@@ -84,10 +92,10 @@ def draw(
         facts=(("seed", str(plan.seed)), ("driver", plan.driver), ("took", f"{duration:.1f} s")),
         command=command,
         warning=warning,
-        notes=[*told, *notes.lines],
+        notes=[*map(str, filter(None, [error, *told])), *notes.lines],
     )
     notes.try_("report.html", text)
-    return notes.lines
+    return [RunNote(NoteCode.REPORT_FAILED, line) for line in notes.lines]
 
 
 def index(results: Path, program: str = "weaklink") -> Path:

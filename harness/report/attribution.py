@@ -1,14 +1,23 @@
-"""Who is likely to blame for a failure, and what the run has ruled out."""
+"""Attribute a failure to the system, the plan, the harness or the machine.
+
+The rules use codes and fields only. The one pattern here applies to other programs' output.
+"""
 
 from __future__ import annotations
 
+import errno
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.analysis.fault_intervals import events
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.formatting import several
 from weaklink.harness.history.history import History
@@ -18,16 +27,17 @@ from weaklink.harness.store.run_result import OF_THE_END, Judged
 
 SYSTEM, PLAN, HARNESS, MACHINE = "system", "plan", "harness", "machine"
 
-_SCARCE = re.compile(
+_EXHAUSTION_CODES = frozenset(
+    {ErrorCode.DISK_FULL, ErrorCode.NO_FREE_PORTS, ErrorCode.OPEN_FILE_LIMIT, ErrorCode.PORT_IN_USE}
+)
+_EXHAUSTION_ERRNOS = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.EADDRINUSE}
+)
+_EXHAUSTION_IN_OUTPUT = re.compile(
     r"no space left|quota exceeded|out of memory|MemoryError|cannot allocate|too many open files|"
-    r"address already in use|port \d+.* is in use|nothing could be written",
+    r"address already in use|port \d+.* is in use",
     re.IGNORECASE,
 )
-_RAISED = re.compile(r"[A-Z]\w*(Error|Exception|Exit|Iteration)\b")
-_IN_OWN_CODE = re.compile(r"\(\S+\.py:\d+\)")
-_STOOD_STILL = "this command stood still"
-_UNCONFIRMED = "WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS"
-_BROKE = "the checker broke"
 # Faults that many correct systems do not promise to survive.
 _HARSH = {
     "bump-clock": "moves clocks",
@@ -45,13 +55,30 @@ class Blame(Struct, frozen=True):
     why: str
 
 
-def for_break(why: str) -> Blame:
-    """Who is to blame for a run that could not be finished, for this reason."""
-    if _SCARCE.search(why):
+def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:
+    """Return whether an error shows that the machine ran out of space, memory, files or ports."""
+    return (
+        code in _EXHAUSTION_CODES
+        or fields.get("errno") in _EXHAUSTION_ERRNOS
+        or fields.get("exception") == MemoryError.__name__
+        or any(
+            _EXHAUSTION_IN_OUTPUT.search(str(fields.get(name, "")))
+            for name in ("log_tail", "output")
+        )
+    )
+
+
+def _lacked_resources(judged: Judged) -> bool:
+    return any(_is_resource_exhaustion(f.code, f.identity | f.details) for f in judged.findings)
+
+
+def for_error(error: ErrorInfo) -> Blame:
+    """Attribute an error that prevented a run from finishing."""
+    if _is_resource_exhaustion(error.code, error.fields):
         return Blame(MACHINE, "The machine ran out of something that the run needs.")
-    if _RAISED.match(why) and _IN_OWN_CODE.search(why):
+    if error.code == ErrorCode.USER_CODE_ERROR:
         return Blame(SYSTEM, "Your own code raised an error. The traceback is in weaklink.log.")
-    if _RAISED.match(why):
+    if error.code == ErrorCode.INTERNAL_ERROR:
         return Blame(HARNESS, "Weaklink raised an error. Please report it, with weaklink.log.")
     return Blame(
         PLAN,
@@ -61,9 +88,9 @@ def for_break(why: str) -> Blame:
 
 
 def for_verdict(
-    name: str, judged: Judged, anomaly: Anomaly | None, history: History, notes: Sequence[str]
+    name: str, judged: Judged, anomaly: Anomaly | None, history: History, notes: Sequence[RunNote]
 ) -> Blame:
-    """Who is to blame where the check `name` did not come out as expected."""
+    """Attribute the unexpected verdict of the check `name`."""
     if judged.verdict == Verdict.VALID:
         return Blame(
             PLAN,
@@ -71,16 +98,18 @@ def for_verdict(
             "did not provoke it. Try more seeds, or take `expect` out of the plan.",
         )
     if judged.verdict == Verdict.UNKNOWN:
-        return _for_unknown(name, judged.cause or "")
-    said = " ".join(notes)
-    if _UNCONFIRMED in said or (anomaly is not None and anomaly.verified is False):
+        return _for_unknown(name, judged)
+    note_codes = {note.code for note in notes}
+    if NoteCode.UNCONFIRMED_VIOLATION in note_codes or (
+        anomaly is not None and anomaly.verified is False
+    ):
         return Blame(HARNESS, "Two of Weaklink's own checks disagree. Please report it.")
     kinds = {event.f for event in events(history) if event.state == "installed"}
-    if name == "nodes" and _SCARCE.search(judged.cause or "") and "fill-disk" not in kinds:
+    if name == "nodes" and _lacked_resources(judged) and "fill-disk" not in kinds:
         return Blame(MACHINE, "A node lacked something that no fault had taken away.")
-    if name in OF_THE_END and _STOOD_STILL in said:
+    if name in OF_THE_END and NoteCode.CONTROLLER_STALLED in note_codes:
         return Blame(MACHINE, "This check depends on timing, and the machine stalled in the run.")
-    odd = [line for line in one_sided(history) if not line.startswith("every operation through")]
+    odd = [note for note in one_sided(history) if note.code != NoteCode.NODE_ALWAYS_FAILED]
     if odd and name not in (INVARIANTS, "nodes") and not kinds:
         return Blame(PLAN, f"Clients may be asking the wrong way, even without faults: {odd[0]}")
     why = _against_system(name, anomaly)
@@ -89,12 +118,13 @@ def for_verdict(
     return Blame(SYSTEM, why)
 
 
-def _for_unknown(name: str, cause: str) -> Blame:
-    if cause.startswith(_BROKE):
+def _for_unknown(name: str, judged: Judged) -> Blame:
+    if judged.has_code(Code.CHECKER_CRASHED):
         return Blame(HARNESS, "A checker crashed. Please report it, unless it is your own.")
-    if _SCARCE.search(cause) or (name == "nodes" and "others were down" not in cause):
+    peers_down = any(finding.details.get("peers_down") for finding in judged.findings)
+    if _lacked_resources(judged) or (name == "nodes" and not peers_down):
         return Blame(MACHINE, "Something outside the system disturbed the run. Run it again.")
-    if re.search(r"(time|memory) limit of", cause):
+    if judged.has_code(Code.TIME_LIMIT, Code.MEMORY_LIMIT):
         return Blame(
             MACHINE,
             "The check ran out of time or memory. Give `weaklink check` a longer `--time-limit`, "
@@ -130,7 +160,7 @@ def ruled_out(
     anomaly: Anomaly | None,
     history: History,
     trail: Trail | None,
-    notes: Sequence[str],
+    notes: Sequence[RunNote],
     *,
     is_simulated: bool,
 ) -> Iterator[str]:
@@ -149,13 +179,14 @@ def ruled_out(
         yield "A mistake of the search: checked again on their own, these operations still fail."
     if verdicts.get("nodes") == Verdict.VALID:
         yield "A crash: no node ended by itself."
-    is_sound = not any((one.cause or "").startswith(_BROKE) for one in judged.values())
+    is_sound = not any(one.has_code(Code.CHECKER_CRASHED) for one in judged.values())
     is_sound = (
         is_sound
         and verdicts.get("nodes") != Verdict.UNKNOWN
         and Verdict.INVALID in verdicts.values()
     )
-    if is_sound and not any(_STOOD_STILL in note or _UNCONFIRMED in note for note in notes):
+    doubts = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
+    if is_sound and not any(note.code in doubts for note in notes):
         stall = "time was simulated" if is_simulated else "the controller never stalled"
         yield f"Trouble in the harness: no checker crashed, and {stall}."
     if trail is not None:

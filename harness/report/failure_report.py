@@ -26,6 +26,8 @@ from weaklink.harness.analysis.fault_intervals import (
     taken_out,
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Anomaly, Result, Verdict, quoted
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.contracts.workload import SystemInfo
@@ -143,6 +145,7 @@ class Brief(Struct, frozen=True):
     logs: tuple[LogLine, ...] = ()
     ruled_out: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    error: ErrorInfo | None = None
 
 
 def write(
@@ -155,20 +158,21 @@ def write(
     system: SystemInfo,
     command: str,
     picture: Path | None = None,
-    notes: Sequence[str] = (),
-    broke: str = "",
+    notes: Sequence[RunNote] = (),
+    warning: str = "",
+    error: ErrorInfo | None = None,
 ) -> None:
-    """Write the brief of a run that did not come out as expected, or that `broke` off for this
-    reason; remove an old one otherwise. `picture` is the SVG of its first error."""
-    wrong = {} if broke else decisive(judged)
-    if not wrong and not broke:
+    """Write the brief of a run that did not come out as expected, or that ended in an
+    `error`; remove an old one otherwise. `picture` is the SVG of its first error."""
+    wrong = {} if error else decisive(judged)
+    if not wrong and not error:
         for name in (MARKDOWN, JSON, PAGE):
             (folder / name).unlink(missing_ok=True)
         return
     check = next(iter(wrong), "")
     found = results[check].anomalies if check in results else ()
     anomaly = found[0] if found and wrong[check].verdict == Verdict.INVALID else None
-    details = broke or (anomaly.sentence if anomaly else wrong[check].cause or "")
+    details = str(error) if error else (anomaly.sentence if anomaly else wrong[check].cause or "")
     quotes = wrong[check].quotes if wrong else ()
     details = "\n".join([details, *quoted(quotes, details)])
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
@@ -176,15 +180,16 @@ def write(
     faults, trail = intervals(history), load_trail(folder)
     before, done = [fault for fault in faults if fault.start <= time], events(history)
     facts = f"{system.name}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
+    remarks = [*filter(None, [warning]), *map(str, notes)]
     brief = Brief(
-        headline=headline(judged) if wrong else unfinished(broke),
+        headline=unfinished(error) if error else headline(judged),
         check=check,
         details=visible(details[:LONG]),
         run=f"{facts}, {len(history.calls):,} operations",
         driver=plan.driver,
-        blame=blame.for_verdict(check, wrong[check], anomaly, history, notes)
-        if wrong
-        else blame.for_break(broke),
+        blame=blame.for_error(error)
+        if error
+        else blame.for_verdict(check, wrong[check], anomaly, history, notes),
         command=command or shlex.join(["weaklink", "replay", str(folder)]),
         plan=dump_plan(plan, is_short=True),
         picture=picture.with_suffix(".png").relative_to(folder).as_posix() if picture else "",
@@ -209,8 +214,9 @@ def write(
         ),
         notes=(
             *planted(plan, system, judged),
-            *(clean(n)[:LONG] for n in notes[:NOTES] if n != broke),
+            *(clean(line)[:LONG] for line in remarks[:NOTES]),
         ),
+        error=error,
     )
     _save(folder, brief)
 

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from xml.etree import ElementTree as xml
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WORDS, EXIT_WRONG
 from weaklink.harness.report.warnings import cause_in, first_things_first
@@ -33,7 +34,9 @@ def write(path: Path, outcomes: Sequence[RunResult], excused: Collection[int] = 
         path.parent.mkdir(parents=True, exist_ok=True)
         xml.ElementTree(top).write(path, encoding="utf-8", xml_declaration=True)
     except OSError as error:
-        raise UserError(f"{path}: cannot be written: {error.strerror}") from None
+        raise UserError(
+            f"{path}: cannot be written: {error.strerror}", code=ErrorCode.RESULTS_UNWRITABLE
+        ) from None
 
 
 def _by_plan(outcomes: Sequence[RunResult]) -> Mapping[str, list[RunResult]]:
@@ -82,7 +85,7 @@ def _reasons(run: RunResult) -> list[str]:
         for name, judgement in first_things_first(run.results).items()
         if judgement.exit
     ]
-    return reasons + list(run.notes)
+    return reasons + [str(remark) for remark in (run.error, *run.notes) if remark]
 
 
 def _fit(text: str) -> str:

@@ -10,6 +10,7 @@ from typing import Any
 from weaklink.harness.analysis.fault_intervals import intervals, minorities
 from weaklink.harness.base.durations import SECOND, show
 from weaklink.harness.base.errors import WeaklinkError, shortened
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SystemInfo, Variant
 from weaklink.harness.history.history import History
@@ -20,7 +21,6 @@ from weaklink.harness.store.run_result import Judged
 
 INVARIANTS = "invariants"
 SAID = ("roles", "logs", "assertions")  # the checkers of what nodes say
-ODD = "odd-answer: "
 ENOUGH = 10  # operations of a kind, that all of them have come out alike
 BRIEF = SECOND // 2  # a time in which nobody misses anything
 
@@ -80,7 +80,7 @@ def cause_in(judged: Judged, results: Mapping[str, Judged]) -> str:
     return f"the run was stopped early: {cause}" if cause and follows(judged, results) else cause
 
 
-def one_sided(history: History) -> list[str]:
+def one_sided(history: History) -> list[RunNote]:
     """What looks like a mistake in how clients ask, not like one of the system: all operations of a
     kind or through a node failed, or no read found what was written."""
     ended: dict[str, list[Op]] = defaultdict(list)
@@ -90,35 +90,46 @@ def one_sided(history: History) -> list[str]:
             ended[call.completion.f].append(call.completion)
             if call.completion.node:
                 through[call.completion.node].append(call.completion)
-    lines = [f"every {f} failed: {why}" for f, ops in ended.items() if (why := _failed(ops))]
+    lines = [
+        RunNote(NoteCode.OPERATION_ALWAYS_FAILED, f"every {f} failed: {why}")
+        for f, ops in ended.items()
+        if (why := _failed(ops))
+    ]
     failed = {node: why for node, ops in through.items() if (why := _failed(ops))}
     if len(failed) < len(through):
         lines += [
-            f"every operation through {node} failed: {failed[node]}" for node in sorted(failed)
+            RunNote(
+                NoteCode.NODE_ALWAYS_FAILED,
+                f"every operation through {node} failed: {failed[node]}",
+            )
+            for node in sorted(failed)
         ]
     read, written = ([op for op in ended[f] if op.type == OK] for f in ("read", "write"))
     if min(len(read), len(written)) >= ENOUGH and all(op.value is None for op in read):
-        lines.append(
+        message = (
             f"all {len(read)} reads found nothing, though {len(written)} writes were acknowledged: "
             "do clients read where they write?"
         )
+        lines.append(RunNote(NoteCode.READS_ALWAYS_EMPTY, message))
     return lines
 
 
-def unread(history: History) -> list[str]:
+def unread(history: History) -> list[RunNote]:
     """How many reads were answered, but not with a value: no checker has seen what they found, and
     it may be a file whose contents were lost. Where no read succeeded, `one_sided` says so."""
-    odd = [op for op in history.ops if op.type == FAIL and _said(op.error).startswith(ODD)]
+    odd = [op for op in history.ops if op.type == FAIL and op.code == "odd-answer"]
     working = {op.f for op in history.ops if op.type == OK}
     odd = [op for op in odd if op.f in working]
     if not odd:
         return []
     were = "1 read was" if len(odd) == 1 else f"{len(odd)} reads were"
-    first = shortened(_said(odd[0].error).removeprefix(ODD))
-    return [f"{were} NOT JUDGED, since the answer had no value that clients understand: {first}"]
+    error = odd[0].error
+    first = shortened(_said(error[1:] if isinstance(error, (list, tuple)) else error))
+    message = f"{were} NOT JUDGED, since the answer had no value that clients understand: {first}"
+    return [RunNote(NoteCode.READS_NOT_CHECKED, message)]
 
 
-def taken_twice(results: Mapping[str, Result]) -> list[str]:
+def taken_twice(results: Mapping[str, Result]) -> list[RunNote]:
     """How many values a queue handed out again, where its check allows that."""
     queue = results.get("queue")
     if queue is None or queue.verdict == Verdict.INVALID:
@@ -128,13 +139,14 @@ def taken_twice(results: Mapping[str, Result]) -> list[str]:
     if not twice:
         return []
     what = "1 value was" if twice == 1 else f"{twice:,} values were"
-    return [
+    message = (
         f"{what} taken from a queue again. If that is wrong, say "
         "`workload: {name: queue, duplicates: false}`"
-    ]
+    )
+    return [RunNote(NoteCode.DUPLICATE_DELIVERIES, message)]
 
 
-def unable(history: History, nodes: Sequence[NodeId]) -> list[str]:
+def unable(history: History, nodes: Sequence[NodeId]) -> list[RunNote]:
     """When nobody could be served, since faults had left no majority of the nodes."""
     oks = sorted(op.time for op in history.ops if op.type == OK)
     times = [
@@ -148,7 +160,8 @@ def unable(history: History, nodes: Sequence[NodeId]) -> list[str]:
     when = f"from {show(times[0].start)} to {show(times[0].end)}"
     more = len(times) - 1
     again = f" (and {'once more' if more == 1 else f'{more} more times'})" if more else ""
-    return [f"no majority was up {when}, so nobody was served: {times[0].words}{again}"]
+    message = f"no majority was up {when}, so nobody was served: {times[0].words}{again}"
+    return [RunNote(NoteCode.NO_MAJORITY, message)]
 
 
 def _failed(ops: Sequence[Op]) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import OUTCOMES, InfrastructureError
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
@@ -16,7 +17,6 @@ PATIENCE = 10 * SECOND  # a system may still be electing its first leader
 ODD_PATIENCE = 5 * SECOND  # answers that nobody can read will hardly get better
 # Codes of a system that does not do its part, though it has certainly done nothing.
 HINDERED = frozenset(("unavailable", "not-leader", "refused", "unsupported"))
-NEVER_WORKED = "has ever worked"
 
 
 class DeadEnd:
@@ -54,7 +54,11 @@ class DeadEnd:
             if is_hopeless and now - self._calm >= patience:
                 often = f"all {total}" if count == total else f"{count} of {total}"
                 what = f"{often} failed like this: {self._samples[f, code]}"
-                raise InfrastructureError(f"no {f!r} {NEVER_WORKED}; {what}")
+                raise InfrastructureError(
+                    f"no {f!r} has ever worked; {what}",
+                    code=ErrorCode.OPERATION_NEVER_SUCCEEDED,
+                    operation=f,
+                )
 
     def _hear(self, op: Op, now: Nanos) -> None:
         kind = kind_of(op.f)

@@ -16,6 +16,7 @@ from types import ModuleType
 from typing import Any, Generic, NoReturn, TypeVar
 
 from weaklink.harness.base import hash_seed
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.formatting import visible
@@ -68,6 +69,15 @@ def carry_out(
             worker.join()
 
 
+def worker_lost_error(exit_status: int | None, *, timed_out: bool) -> InfrastructureError:
+    """Return the error for a worker process that exited, or that was killed at its deadline."""
+    if timed_out:
+        message = "its worker process did not finish in time, and was killed"
+        return InfrastructureError(message, code=ErrorCode.WORKER_TIMEOUT)
+    message = f"its process ended ({exit_status})"
+    return InfrastructureError(message, code=ErrorCode.WORKER_CRASHED, exit_status=exit_status)
+
+
 class _Worker(Generic[T, R]):
     """A process that does one piece after another, and is made anew where it ended."""
 
@@ -107,9 +117,9 @@ class _Worker(Generic[T, R]):
         except (EOFError, OSError):
             self._process.join()
             is_late = self.until <= monotonic()
-            why = "gave no sign of life" if is_late else f"ended ({self._process.exitcode})"
+            error = worker_lost_error(self._process.exitcode, timed_out=is_late)
             self._start()
-            return *self._piece, InfrastructureError(f"its process {why}")
+            return *self._piece, error
         if not is_done:
             raise answer
         return *self._piece, answer

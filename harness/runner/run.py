@@ -16,8 +16,10 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.state_coverage import situations
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
 from weaklink.harness.contracts.driver import Ending, Status
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -33,6 +35,7 @@ from weaklink.harness.runner.health_check import DeadEnd
 from weaklink.harness.runner.log_monitor import Listener, logged
 from weaklink.harness.runner.run_options import OnStatus, Retention, RunOptions
 from weaklink.harness.store.causal_trace import FILE as TRAIL
+from weaklink.harness.store.error_findings import error_finding, summarize_errors
 from weaklink.harness.store.run_directory import (
     HISTORY,
     RunFolder,
@@ -46,7 +49,6 @@ from weaklink.harness.store.run_result import (
     Judged,
     RunResult,
     decisive,
-    each_once,
     headline,
     judge,
     wrongs,
@@ -87,13 +89,13 @@ class _Ran(Struct, frozen=True):
     @property
     def is_whole(self) -> bool:
         """Whether the run went on to its planned end."""
-        return not (self.alarm or self.ending.violation or self.ending.hindered)
+        return not (self.alarm or self.ending.violation or self.ending.infrastructure_errors)
 
     @property
     def is_without_dumps(self) -> bool:
         """Whether all cores were asked what they hold, and none said it."""
         is_external = isinstance(self.test.setup.system, ExternalSystem)
-        has_some = self.ending.dumps or self.ending.unhealthy or is_external
+        has_some = self.ending.dumps or self.ending.node_failures or is_external
         return self.is_whole and not has_some
 
 
@@ -134,7 +136,10 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
                 folder.record(op)
             _save_history(folder, test, ran.history)
         except (UserError, OSError) as error:  # The verdicts are still reported.
-            outcome = _noted(outcome, f"nothing of this run could be kept: {error}")
+            outcome = _noted(
+                outcome,
+                RunNote(NoteCode.RESULTS_NOT_SAVED, f"nothing of this run could be kept: {error}"),
+            )
     if folder is None:
         return outcome
     is_redundant = passed or (is_known and plan.driver == "sim")
@@ -178,8 +183,10 @@ def _record(
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
         _save_history(folder, test, history)
-        if test.has_processes and (why := was_full(folder, ending)):
-            ending = replace(ending, unhealthy=(), hindered=(why, *ending.unhealthy))
+        if test.has_processes and (error := disk_full_error(folder, ending)):
+            ending = replace(
+                ending, node_failures=(), infrastructure_errors=(error, *ending.node_failures)
+            )
     return _Ran(plan, test, history, ending, test.online.alarm if test.online else None)
 
 
@@ -221,12 +228,17 @@ def _forbids_lines(test: build.Test) -> bool:
     return any(rule.never for rule in test.logs.values())
 
 
-def was_full(folder: RunFolder, ending: Ending) -> str:
-    """That a live run had no room for what it wrote, and so perhaps its nodes had none; "" where it
-    had, or only what comes after it had none."""
-    if HISTORY not in folder.unkept and not (folder.unkept and ending.unhealthy):
-        return ""
-    return f"nothing could be written while the run went on: {next(iter(folder.unkept.values()))}"
+def disk_full_error(folder: RunFolder, ending: Ending) -> ErrorInfo | None:
+    """Return an error if the run directory ran out of space, which may have affected the nodes.
+
+    A failure to write only the files that follow the run does not count, unless a node failed.
+    """
+    if HISTORY not in folder.unkept and not (folder.unkept and ending.node_failures):
+        return None
+    reason = next(iter(folder.unkept.values()))
+    return ErrorInfo(
+        ErrorCode.DISK_FULL, f"nothing could be written while the run went on: {reason}"
+    )
 
 
 def _check(ran: _Ran) -> dict[str, Result]:
@@ -282,18 +294,22 @@ def check_all(
 
 
 def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
-    """What only the driver can judge: the invariants of simulated cores; of processes, whether
-    each ran until it was stopped."""
+    """Return the results that only the driver can give.
+
+    These are `invariants` for simulated state machines, and `nodes` for processes.
+    """
     if ending.violation is not None:
-        return {"invariants": Result(Verdict.INVALID, ending.violation)}
+        return {"invariants": Result.invalid(error_finding(ending.violation))}
     if not has_processes:
         checked = {"checked": ending.figures.get("invariants_checked", 0)}
         return {"invariants": Result(Verdict.VALID, data=checked)}
-    if ending.unhealthy:
-        return {"nodes": Result(Verdict.INVALID, each_once(ending.unhealthy))}
-    if ending.hindered:
-        return {"nodes": Result(Verdict.UNKNOWN, each_once(ending.hindered))}
-    return {"nodes": Result(Verdict.VALID)}
+    errors = ending.node_failures or ending.infrastructure_errors
+    if not errors:
+        return {"nodes": Result(Verdict.VALID)}
+    verdict = Verdict.INVALID if ending.node_failures else Verdict.UNKNOWN
+    distinct = {error.message: error for error in reversed(errors)}
+    findings = tuple(error_finding(error) for error in errors if distinct[error.message] is error)
+    return {"nodes": Result(verdict, summarize_errors(errors), findings=findings)}
 
 
 def _outcome(
@@ -335,7 +351,7 @@ def _failure_of(plan: Plan, results: Mapping[str, Judged]) -> str:
     return f"{name} with {bugs}: {wrong[0]}" if bugs else f"{name}: {wrong[0]}"
 
 
-def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[str]:
+def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[RunNote]:
     """What a reader of the run should know beside its verdicts."""
     plan, history, figures = ran.plan, ran.history, ran.ending.figures
     system = ran.test.setup.system
@@ -346,36 +362,40 @@ def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[str]:
         yield from unable(history, system.nodes)
     yield from taken_twice(checked)
     if not hash_seed.is_fixed() and build.simulates_own_code(plan, system):
-        yield hash_seed.UNFIXED
+        yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.UNFIXED)
     if (ran.is_without_dumps or not system.reports_state) and not plan.promises:
         how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
-        yield f"convergence is not judged: no node of this system says what it holds{how}"
+        message = f"convergence is not judged: no node of this system says what it holds{how}"
+        yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)
     if sent := figures.get("messages_between_nodes"):
-        yield f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation"
+        message = f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation"
+        yield RunNote(NoteCode.MESSAGES_PER_OPERATION, message)
     if refused := figures.get("connections_refused"):
         were = "connection from others was" if refused == 1 else "connections from others were"
-        yield f"{refused} {were} refused"
+        yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {were} refused")
     if missed := figures.get("stood_still_s"):
         why = "stopped, or the machine asleep or too busy"
-        yield f"this command stood still for {missed} s ({why}): no duration includes that"
+        message = f"this command stood still for {missed} s ({why}): no duration includes that"
+        yield RunNote(NoteCode.CONTROLLER_STALLED, message)
 
 
-def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> str:
+def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> RunNote:
     """A note on why a run was stopped; also where its checks do not confirm that it had to be,
     which is a bug of ours."""
     note = f"stopped by stop_on: {alarm.sentence}"
     if any(result.verdict == Verdict.INVALID for result in results.values()):
-        return note
-    return f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
+        return RunNote(NoteCode.STOPPED_EARLY, note)
+    message = f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
+    return RunNote(NoteCode.UNCONFIRMED_VIOLATION, message)
 
 
-def _noted(outcome: RunResult, *notes: str) -> RunResult:
+def _noted(outcome: RunResult, *notes: RunNote) -> RunResult:
     return replace(outcome, notes=(*outcome.notes, *notes))
 
 
 def _keep_trail(
     folder: Path, ran: _Ran, lie: Lie | None, results: Mapping[str, Result], outcome: RunResult
-) -> list[str]:
+) -> list[RunNote]:
     """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
     a note, never a verdict."""
     from weaklink.harness.drivers.sim.tracer import retrace
@@ -401,14 +421,18 @@ def _keep_trail(
             if test.online:
                 test.online.close()
         if trail is None or again.ops != history.ops[: len(again.ops)]:
-            return ["a second run with the same seed differed: something does not follow the seed"]
+            message = "a second run with the same seed differed: something does not follow the seed"
+            return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
         write_json(folder / TRAIL, trail)
     except Exception as error:
-        return [f"the steps that led there could not be traced: {type(error).__name__}: {error}"]
+        message = f"the steps that led there could not be traced: {type(error).__name__}: {error}"
+        return [RunNote(NoteCode.TRACE_FAILED, message)]
     return []
 
 
-def _draw(folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult) -> list[str]:
+def _draw(
+    folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult
+) -> list[RunNote]:
     """Pictures and report; a failure to draw is a note, never a verdict."""
     try:
         from weaklink.harness import report
@@ -425,7 +449,8 @@ def _draw(folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunRe
             told=outcome.notes,
         )
     except Exception as error:
-        return [f"the report could not be drawn: {type(error).__name__}: {error}"]
+        message = f"the report could not be drawn: {type(error).__name__}: {error}"
+        return [RunNote(NoteCode.REPORT_FAILED, message)]
 
 
 def _saved(folder: RunFolder, outcome: RunResult) -> RunResult:
@@ -436,4 +461,9 @@ def _saved(folder: RunFolder, outcome: RunResult) -> RunResult:
     if not folder.unkept:
         return outcome
     why, names = next(iter(folder.unkept.values())), ", ".join(folder.unkept)
-    return _noted(outcome, f"{why}: the run's folder lacks all or part of {names}")
+    return _noted(
+        outcome,
+        RunNote(
+            NoteCode.RESULTS_NOT_SAVED, f"{why}: the run's folder lacks all or part of {names}"
+        ),
+    )

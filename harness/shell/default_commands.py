@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import UNSET, json
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts.external_system import value_of
 from weaklink.harness.contracts.system import System
@@ -85,7 +86,10 @@ class Operations:
         form = next(usage.form for usage in self.usages if f in usage.words)
         places = [place.strip("[]") for place in form.split()[1:]]
         if len(given) > len(places) or len(given) < form.count(" ") - form.count("["):
-            raise UserError(f"{f}: expected {form}" + (" (quote what has spaces)" if given else ""))
+            raise UserError(
+                f"{f}: expected {form}" + (" (quote what has spaces)" if given else ""),
+                code=ErrorCode.INVALID_SHELL_COMMAND,
+            )
         filled = {place: _typed(f, place, word) for place, word in zip(places, given, strict=False)}
         key = filled.pop("KEY", UNSET)
         values = list(filled.values())
@@ -164,7 +168,10 @@ def _typed(f: str, place: str, word: str) -> Any:
     """A whole number, null, or a text."""
     is_number = re.fullmatch(r"-?(0|[1-9]\d{0,17})", word) is not None
     if place in NUMBERS and not is_number:
-        raise UserError(f"{f}: {place}: expected a whole number, got {word!r}")
+        raise UserError(
+            f"{f}: {place}: expected a whole number, got {word!r}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     if place == "NODE":
         return word
     return int(word) if is_number else None if word == "null" else word
@@ -177,9 +184,14 @@ def _parts(given: Sequence[str]) -> list[list[Any]]:
         f, *rest = part.split() or [""]
         if f not in PARTS:
             what = f"unknown part {f!r}: {nearest(f, set(PARTS))}" if f else "of what?"
-            raise UserError(f"txn: {what}; such as: txn read x; write y 5")
+            raise UserError(
+                f"txn: {what}; such as: txn read x; write y 5", code=ErrorCode.INVALID_SHELL_COMMAND
+            )
         if len(rest) != (1 if f == "read" else 2):
-            raise UserError(f"txn: expected {f} KEY{'' if f == 'read' else ' VALUE'}, got {part!r}")
+            raise UserError(
+                f"txn: expected {f} KEY{'' if f == 'read' else ' VALUE'}, got {part!r}",
+                code=ErrorCode.INVALID_SHELL_COMMAND,
+            )
         key, value = [_typed("txn", "", word) for word in (*rest, "null")[:2]]
         parts.append([PARTS[f], key, value])
     return parts
@@ -189,7 +201,10 @@ def _body(given: Sequence[str]) -> dict[str, Any]:
     """The body of a message: {"type": "add", "delta": 3}."""
     named = [word.partition("=") for word in given[1:]]
     if not given or "=" in given[0] or not all(equals for _, equals, _ in named):
-        raise UserError("rpc: expected rpc TYPE [NAME=VALUE...], such as: rpc echo echo=hi")
+        raise UserError(
+            "rpc: expected rpc TYPE [NAME=VALUE...], such as: rpc echo echo=hi",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return {"type": given[0], **{name: value_of(text.encode()) for name, _, text in named}}
 
 

@@ -8,6 +8,7 @@ from difflib import get_close_matches
 
 from msgspec import Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.shell.command_set import Dialect, Request, Usage
@@ -107,7 +108,9 @@ def parse(
     try:
         words = shlex.split(line)
     except ValueError:
-        raise UserError(f"a quotation mark is not closed: {line.strip()}") from None
+        raise UserError(
+            f"a quotation mark is not closed: {line.strip()}", code=ErrorCode.INVALID_SHELL_COMMAND
+        ) from None
     if not words:
         return None
     word, *rest = words
@@ -115,12 +118,18 @@ def parse(
         return Ask(dialect.parse(words))
     own = next((usage for usage in USAGES if word in usage.words), None)
     if own is None:
-        raise UserError(f"unknown command {word!r}: {_hint(word, dialect)}")
+        raise UserError(
+            f"unknown command {word!r}: {_hint(word, dialect)}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     if word == "use":
         return Use(_node(rest, nodes))
     if word in ("kill", "start", "pause", "resume"):
         if not rest and word not in ALL_IF_NONE:
-            raise UserError(f"{word}: whom? {own.form}, such as: {word} {nodes[-1]}")
+            raise UserError(
+                f"{word}: whom? {own.form}, such as: {word} {nodes[-1]}",
+                code=ErrorCode.INVALID_SHELL_COMMAND,
+            )
         return Strike(word, tuple(_target(name, word, nodes, targets) for name in rest))
     if word == "partition":
         return _partition(line.split(None, 1)[1:], nodes, targets)
@@ -129,7 +138,10 @@ def parse(
     if word == "help":
         return Help(_helped(rest, dialect))
     if rest:
-        raise UserError(f"{word}: nothing comes after it, got {' '.join(rest)!r}")
+        raise UserError(
+            f"{word}: nothing comes after it, got {' '.join(rest)!r}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return SIMPLE[word]
 
 
@@ -151,14 +163,19 @@ def _hint(word: str, dialect: Dialect) -> str:
 
 def _node(rest: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
     if len(rest) != 1:
-        raise UserError(f"use: which node? one of {', '.join(nodes)}")
+        raise UserError(
+            f"use: which node? one of {', '.join(nodes)}", code=ErrorCode.INVALID_SHELL_COMMAND
+        )
     return _target(rest[0], "use", nodes, ())
 
 
 def _target(name: str, word: str, nodes: Sequence[NodeId], targets: Sequence[str]) -> str:
     if name not in nodes and name not in targets:
         what = "no node or target" if targets else "no node"
-        raise UserError(f"{word}: there is {what} {name!r}: {nearest(name, {*nodes, *targets})}")
+        raise UserError(
+            f"{word}: there is {what} {name!r}: {nearest(name, {*nodes, *targets})}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return name
 
 
@@ -166,14 +183,19 @@ def _partition(rest: Sequence[str], nodes: Sequence[NodeId], targets: Sequence[s
     text = " ".join(shlex.split(rest[0])) if rest else ""  # quoted or not
     named = [group.replace(",", " ").split() for group in text.split("|")]
     if not all(named):
-        raise UserError(f'partition: who from whom? such as: partition "{_example(nodes)}"')
+        raise UserError(
+            f'partition: who from whom? such as: partition "{_example(nodes)}"',
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     groups = tuple(
         tuple(_target(name, "partition", nodes, targets) for name in group) for group in named
     )
     flat = [name for group in groups for name in group]
     twice = [name for name in flat if flat.count(name) > 1]
     if twice:
-        raise UserError(f"partition: {twice[0]} is named twice")
+        raise UserError(
+            f"partition: {twice[0]} is named twice", code=ErrorCode.INVALID_SHELL_COMMAND
+        )
     return Part(groups)
 
 
@@ -187,7 +209,10 @@ def _seconds(rest: Sequence[str]) -> float:
     except ValueError:
         seconds = -1.0
     if not 0 <= seconds <= 3600:
-        raise UserError(f"wait: expected seconds, such as: wait 0.5; got {' '.join(rest)!r}")
+        raise UserError(
+            f"wait: expected seconds, such as: wait 0.5; got {' '.join(rest)!r}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return seconds
 
 
@@ -197,5 +222,8 @@ def _helped(rest: Sequence[str], dialect: Dialect) -> tuple[Usage, ...]:
         return usages
     matches = tuple(usage for usage in usages if rest[0] in usage.words)
     if not matches:
-        raise UserError(f"help: unknown command {rest[0]!r}: {_hint(rest[0], dialect)}")
+        raise UserError(
+            f"help: unknown command {rest[0]!r}: {_hint(rest[0], dialect)}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return matches

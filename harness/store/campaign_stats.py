@@ -20,6 +20,7 @@ from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.assertions import Reached, add
 from weaklink.harness.store.run_directory import HISTORY, PLAN, RESULTS, decoded
@@ -63,7 +64,7 @@ class Kept(Struct):
     failure: str = ""
     headline: str = ""
     results: dict[str, _Check] = {}
-    notes: list[str] = []
+    notes: list[RunNote | str] = []
     reached: dict[str, Reached] = {}
     folder: str = ""
     began: datetime = datetime.min
@@ -240,7 +241,7 @@ def _kept(folder: Path, place: str) -> Kept | None:
     run.began = moment(run.started) or moment(folder.name) or _changed(folder)
     if run.exit > 0 and not run.headline:  # of an earlier Weaklink
         judged = {name: Judged(*astuple(check)) for name, check in run.results.items()}
-        run.headline = headline(judged) or "".join(run.notes[:1]).partition("\n")[0]
+        run.headline = headline(judged) or "".join(map(str, run.notes[:1])).partition("\n")[0]
     return run
 
 

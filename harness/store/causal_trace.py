@@ -107,10 +107,9 @@ def load_trail(folder: Path) -> Trail | None:
     return decoded(folder / FILE, Trail) if (folder / FILE).exists() else None
 
 
-def to_invariant(steps: Sequence[Traced], last: int, sentence: str) -> dict[int, str]:
+def to_invariant(steps: Sequence[Traced], last: int, what: str) -> dict[int, str]:
     """The steps that led to a broken invariant, each with why it is shown. It held before the
-    `last` one, and `sentence` says what is wrong."""
-    what = sentence.partition("; the run was stopped")[0]
+    `last` one, and `what` says what is wrong."""
     words = re.findall(r"[\w-]+", what)
     nodes = {steps[last].node} | {step.node for step in steps}.intersection(words)
     chosen = {last: f"after this step: {what}"}

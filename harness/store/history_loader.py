@@ -50,5 +50,7 @@ def _load_run(folder: Path) -> History:
     }
     history = load_history(folder, dumps)
     if not len(history):
-        raise HistoryError(f"{folder / HISTORY}:1: the file is empty")
+        raise HistoryError(
+            f"{folder / HISTORY}:1: the file is empty", path=str(folder / HISTORY), line=1
+        )
     return history

@@ -17,6 +17,7 @@ from zlib import error as ZlibError
 from msgspec import Struct, json
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.stdio_node import Envelope
 from weaklink.harness.history.node_state import NodeId
@@ -74,7 +75,10 @@ def messages(folder: Path) -> Iterator[Sent]:
             for line in iter(partial(file.readline, LONGEST), b""):
                 unpacked += len(line)
                 if unpacked > MOST:
-                    raise UserError(f"{path}: more than {MOST >> 20} MB of messages")
+                    raise UserError(
+                        f"{path}: more than {MOST >> 20} MB of messages",
+                        code=ErrorCode.RESULTS_UNREADABLE,
+                    )
                 yield decode(line)
     except (OSError, EOFError, ZlibError, *UNREADABLE):
         return

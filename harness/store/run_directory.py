@@ -15,8 +15,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.base.errors import HistoryError, UserError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, LOG
+from weaklink.harness.base.notes import RunNote
 from weaklink.harness.history.history import History, dump_jsonl, encode, load_jsonl, unreadable
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import UNREADABLE, Op
@@ -54,7 +56,8 @@ class _Results(Struct):
     results: dict[str, Judged] = {}
     duration_s: float = 0.0
     exit: int = 0
-    notes: list[str] = []
+    notes: list[RunNote | str] = []
+    error: ErrorInfo | None = None
 
 
 class _Held(Struct):
@@ -131,7 +134,7 @@ class RunFolder:
             cause = f": {judged.cause}" if judged.cause else ""
             self.log(f"{name}: {judged.verdict} (expected {judged.expected}){cause}")
         for note in outcome.notes:
-            self.log(note)
+            self.log(note.message)
         self.log(f"exit {outcome.exit} after {outcome.duration_s} s; again: {outcome.command}")
         results = self.path.parent.parent
         with self._kept("latest"):
@@ -190,7 +193,10 @@ def open_run(results: Path, plan: Plan, started: datetime, command: str) -> RunF
         point(results / "current", f"{plan.name}/{path.name}")
     except OSError as error:
         what = error.strerror or str(error)
-        raise UserError(f"{error.filename or results}: results cannot be kept: {what}") from None
+        raise UserError(
+            f"{error.filename or results}: results cannot be kept: {what}",
+            code=ErrorCode.RESULTS_UNWRITABLE,
+        ) from None
     return folder
 
 
@@ -218,9 +224,12 @@ def load_run(folder: Path) -> StoredRun:
     """
     if not (folder / PLAN).is_file():
         hint = "no such folder" if not folder.exists() else f"not a run's folder: no {PLAN} in it"
-        raise UserError(f"{folder}: {hint}")
+        raise UserError(f"{folder}: {hint}", code=ErrorCode.RESULTS_UNREADABLE)
     if not (folder / HISTORY).is_file():
-        raise UserError(f"{folder}: the run keeps no {HISTORY}; replay it to have one")
+        raise UserError(
+            f"{folder}: the run keeps no {HISTORY}; replay it to have one",
+            code=ErrorCode.RESULTS_UNREADABLE,
+        )
     plan = read_plan(folder / PLAN, environ=AsWritten())
     return StoredRun(plan, load_history(folder, load_dumps(folder)), load_results(folder))
 
@@ -239,16 +248,21 @@ def contents(path: Path) -> bytes:
     try:
         if not path.is_file():
             path.stat()  # which says it where nothing is there
-            raise UserError(f"{path}: not a file")
+            raise UserError(f"{path}: not a file", code=ErrorCode.RESULTS_UNREADABLE)
         with path.open("rb") as file:
             data = file.read(_SMALL)  # a read sets aside all the memory that it may need
             if len(data) == _SMALL:
                 file.seek(0)
                 data = file.read(most + 1)
     except OSError as error:
-        raise UserError(f"{path}: {error.strerror or error}") from None
+        raise UserError(
+            f"{path}: {error.strerror or error}", code=ErrorCode.RESULTS_UNREADABLE
+        ) from None
     if len(data) > most:
-        raise UserError(f"{path}: too large: no more than {most >> 20:,} MB are read")
+        raise UserError(
+            f"{path}: too large: no more than {most >> 20:,} MB are read",
+            code=ErrorCode.RESULTS_UNREADABLE,
+        )
     return data
 
 
@@ -257,9 +271,9 @@ def decoded(path: Path, type: type[T]) -> T:
     try:
         return msgspec.json.decode(contents(path), type=type)
     except RecursionError:
-        raise UserError(f"{path}: nested too deeply") from None
+        raise UserError(f"{path}: nested too deeply", code=ErrorCode.RESULTS_UNREADABLE) from None
     except UNREADABLE as error:
-        raise UserError(f"{path}: {error}") from None
+        raise UserError(f"{path}: {error}", code=ErrorCode.RESULTS_UNREADABLE) from None
 
 
 def load_results(folder: Path) -> dict[str, Any]:
@@ -271,7 +285,9 @@ def load_results(folder: Path) -> dict[str, Any]:
     try:
         msgspec.convert(results, _Results)
     except msgspec.MsgspecError as error:
-        raise UserError(f"{path}: not a run's results: {error}") from None
+        raise UserError(
+            f"{path}: not a run's results: {error}", code=ErrorCode.RESULTS_UNREADABLE
+        ) from None
     return results
 
 
@@ -344,9 +360,12 @@ def ask_inside(folder: Path, *paths: Path) -> None:
         real = os.path.realpath(path)
         if os.path.commonpath([root, real]) != root:
             what = f"a link leads out of {folder}, to {real}: nothing is written there"
-            raise UserError(f"{path}: {what}")
+            raise UserError(f"{path}: {what}", code=ErrorCode.RESULTS_UNREADABLE)
         if os.path.exists(real) and not (os.path.isfile(real) or os.path.isdir(real)):
-            raise UserError(f"{path}: neither a file nor a folder: nothing is written there")
+            raise UserError(
+                f"{path}: neither a file nor a folder: nothing is written there",
+                code=ErrorCode.RESULTS_UNWRITABLE,
+            )
 
 
 def point(link: Path, target: str) -> None:

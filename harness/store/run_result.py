@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.analysis.state_coverage import Situation
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
+from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Attempt, Quote, Result, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.assertions import Reached
 from weaklink.harness.store.signature import LOOKED_AT, reason
 
-_LOG = "; last lines of "  # as a message on a node ends
 FIXED = frozenset({"faults"})  # checkers whose expectation no plan can change
 OF_THE_END = frozenset({"convergence", "availability"})  # checkers of runs that went on to theirs
 _OF_THE_CODE = ("invariants", "nodes")  # checkers whose causes are in the words of the system
@@ -56,6 +57,7 @@ class RunResult(Struct, frozen=True):
     """What came of one run. `folder` is None where nothing was kept; `notes` are things the user
     should know (a picture that could not be drawn, a node that ended by itself). `stopped` says why
     the run was ended before its time, None where it was not. `situations` are those it was in.
+    `error` is what prevented the run from finishing, if anything did.
     `failure` is what went wrong, called alike over plans, seeds and nights; "" where nothing did.
     `headline` says it of this run, in one sentence. `reached` says of each of the nodes' assertions
     how far the run got with it (checker.run.said.reached).
@@ -75,7 +77,8 @@ class RunResult(Struct, frozen=True):
     failure: str = ""
     headline: str = ""
     figures: Mapping[str, Any] = {}
-    notes: tuple[str, ...] = ()
+    notes: tuple[RunNote, ...] = ()
+    error: ErrorInfo | None = None
     stopped: str | None = None
     situations: frozenset[Situation] = frozenset()
     reached: Mapping[str, Reached] = {}
@@ -132,9 +135,9 @@ def headline(results: Mapping[str, Judged]) -> str:
     return ""
 
 
-def unfinished(why: str) -> str:
-    """The headline of a run that broke off for this reason."""
-    return f"The run could not be finished: {gist(why)}"
+def unfinished(error: ErrorInfo) -> str:
+    """The headline of a run that ended in an error."""
+    return f"The run could not be finished: {gist(error.message)}"
 
 
 def finding(name: str, judged: Judged) -> str:
@@ -151,7 +154,7 @@ def finding(name: str, judged: Judged) -> str:
     if judged.verdict == Verdict.UNKNOWN:
         return f"no verdict from {check}: {gist(judged.cause or 'it gave no reason')}"
     said = gist(judged.cause or f"{check} failed")
-    if name == "invariants" and " ended by itself " not in said:
+    if name == "invariants" and not judged.has_code(ErrorCode.NODE_CRASHED):
         said = f"an invariant is broken: {said}"
     return _shortened(judged.headline) or said
 
@@ -194,26 +197,3 @@ def decisive(results: Mapping[str, Judged]) -> dict[str, Judged]:
     if "invariants" in wrong and wrong["invariants"].verdict == Verdict.INVALID:
         return {"invariants": wrong["invariants"]}
     return {name: one for name, one in wrong.items() if one.verdict != Verdict.UNKNOWN} or wrong
-
-
-def each_once(troubles: Sequence[str]) -> str:
-    """What went wrong with nodes, each trouble once, with how often it came, and no line of a log
-    twice.
-
-    >>> each_once(["n1 ended; last lines of its log: \\n  no disk"] * 3)
-    'n1 ended; 3 times in all; last lines of its log: \\n  no disk'
-    """
-    times = Counter(trouble.partition(_LOG)[0] for trouble in troubles)
-    told: dict[str, str] = {}
-    shown: set[str] = set()
-    for trouble in troubles:
-        what, _, log = trouble.partition(_LOG)
-        if what in told:
-            continue
-        path, *lines = log.split("\n")
-        new = [line for line in lines if line not in shown]
-        shown.update(lines)
-        often = f"; {times[what]} times in all" if times[what] > 1 else ""
-        is_news = new or (path and not lines)
-        told[what] = what + often + (_LOG + "\n".join([path, *new]) if is_news else "")
-    return "; ".join(told.values())

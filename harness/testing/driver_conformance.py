@@ -73,7 +73,10 @@ def keep(make: MakeDriver, folder: Path | None, *promises: Promise, **more: Any)
     options = {"timeout": f"{LIMIT // MS}ms", "managers": 1}
     outcome = tell(make(), story, folder=folder, system_options=options, **more)
     ending = outcome.ending
-    assert ending.violation is None and not ending.unhealthy, (ending.violation, ending.unhealthy)
+    assert ending.violation is None and not ending.node_failures, (
+        ending.violation,
+        ending.node_failures,
+    )
     return outcome
 
 
@@ -746,7 +749,7 @@ def what_nodes_held_and_noted_is_kept(has_log: bool = True) -> Telling:
     dump = ending.dumps["n1"]
     assert dump.state == ["kept"] and dump.log == ["kept"] * has_log and dump == ending.dumps["n2"]
     assert ending.dumps["m1"].digest != ending.dumps["n1"].digest
-    assert ending.violation is None and not ending.unhealthy, ending
+    assert ending.violation is None and not ending.node_failures, ending
     if folder is not None:
         text = (folder / "n1" / "node.log").read_text(encoding="utf-8")
         assert "leader" in text and "41" in text, text

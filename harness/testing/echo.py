@@ -236,7 +236,7 @@ class EchoInvariants:
     def check(self, cores: Mapping[NodeId, Core]) -> None:
         for name, core in cores.items():
             if isinstance(core, EchoNode) and core.broken:
-                raise InvariantViolated(f"{name} is broken")
+                raise InvariantViolated(f"{name} is broken", code="echo-node-broken", node=name)
 
 
 class Echo(StateMachineSystem):

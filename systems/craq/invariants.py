@@ -65,7 +65,9 @@ class ChainInvariants:
                     self._is_sound(core.layout)
                 elif known is not core.layout and known != core.layout:
                     what = f"two layouts have version {known.version}"
-                    raise InvariantViolated(f"{what}; they are {known} and {core.layout}")
+                    raise InvariantViolated(
+                        f"{what}; they are {known} and {core.layout}", code="craq-layout-conflict"
+                    )
 
     def _is_sound(self, layout: Layout) -> None:
         """Check a layout that is seen for the first time."""
@@ -74,15 +76,20 @@ class ChainInvariants:
             self.custody = Custody(len(layout.chains))
         members = [node for config in layout.chains for node in config.chain]
         if len(set(members)) < len(members):
-            raise InvariantViolated(f"somebody is in two chains: {layout}")
+            raise InvariantViolated(
+                f"somebody is in two chains: {layout}", code="craq-chains-overlap"
+            )
         for number, config in enumerate(layout.chains):
             staying = set(config.chain) - set(layout.out)
             if not config.chain or len(staying) > layout.wanted[number]:
-                raise InvariantViolated(f"chain {number} is empty, or too long: {layout}")
+                raise InvariantViolated(
+                    f"chain {number} is empty, or too long: {layout}", code="craq-chain-length"
+                )
             known = self.epochs.setdefault(config.epoch, (number, config.chain))
             if known != (number, config.chain):
                 raise InvariantViolated(
-                    f"epoch {config.epoch} has two chains: {known[1]}, {config.chain}"
+                    f"epoch {config.epoch} has two chains: {known[1]}, {config.chain}",
+                    code="craq-epoch-conflict",
                 )
 
     def _handed_over(self, nodes: Iterable[Replica]) -> None:
@@ -94,7 +101,11 @@ class ChainInvariants:
             for node in nodes:
                 is_source = move is not None and node.place.number == move.source
                 if is_source and self._is_current(node) and number not in node.store.handed:
-                    raise InvariantViolated(f"{node.me} has not handed over what was taken: {move}")
+                    raise InvariantViolated(
+                        f"{node.me} has not handed over what was taken: {move}",
+                        code="craq-takeover-without-handover",
+                        node=node.me,
+                    )
 
     def _is_current(self, node: Replica) -> bool:
         """Whether a node lacks nothing, in the newest epoch of its chain that anybody has seen."""
@@ -129,7 +140,8 @@ class ChainInvariants:
             one, other = sorted((known, stage.what))  # one failure, whichever was seen first
             raise InvariantViolated(
                 f"transaction {entry.id} of {entry.client} ended in one chain with {one}, in "
-                f"another with {other}"
+                f"another with {other}",
+                code="craq-transaction-atomicity",
             )
 
     def _has_all(self, node: Replica) -> None:
@@ -138,7 +150,9 @@ class ChainInvariants:
         if len(log) < done:
             raise InvariantViolated(
                 f"{node.me}, {node.place.role} of epoch {node.epoch}, has lost committed entries "
-                f"{len(log) + 1} to {done}"
+                f"{len(log) + 1} to {done}",
+                code="craq-committed-entry-lost",
+                node=node.me,
             )
         if done and log[done - 1] != committed[-1]:
             ours, known = both(log[done - 1], committed[-1])
@@ -159,7 +173,9 @@ class ChainInvariants:
             start = 0
         if len(theirs) > len(ours):
             raise InvariantViolated(
-                f"{later.me} has {len(theirs)} entries, its predecessor {earlier.me} {len(ours)}"
+                f"{later.me} has {len(theirs)} entries, its predecessor {earlier.me} {len(ours)}",
+                code="craq-ahead-of-predecessor",
+                node=later.me,
             )
         start = start or _same(ours, theirs, len(theirs))
         for i in range(start, len(theirs)):
@@ -171,7 +187,9 @@ class ChainInvariants:
 
 def _differ(place: int, how: str) -> InvariantViolated:
     """Logs that differ are one failure, whichever check sees them first."""
-    return InvariantViolated(f"the logs of a chain differ at entry {place + 1}; {how}")
+    return InvariantViolated(
+        f"the logs of a chain differ at entry {place + 1}; {how}", code="craq-log-divergence"
+    )
 
 
 def _same(a: Sequence[Entry], b: Sequence[Entry], length: int) -> int:
@@ -225,11 +243,17 @@ class Custody:
         has = self._has[chain]
         for write in entry.writes:
             if slot_of(write.key) not in has:
-                raise InvariantViolated(f"chain {chain} has committed {brief(entry)}: not its slot")
+                raise InvariantViolated(
+                    f"chain {chain} has committed {brief(entry)}: not its slot",
+                    code="craq-write-to-foreign-slot",
+                )
         if isinstance(move, Handover):
             slots = set(range(move.first, move.end))
             if not slots <= has:
-                raise InvariantViolated(f"chain {chain} hands over what it has not: {move}")
+                raise InvariantViolated(
+                    f"chain {chain} hands over what it has not: {move}",
+                    code="craq-handover-of-foreign-slot",
+                )
             has -= slots
             self._handed[move.number] = held(before, move)
             self._compare(move.number)
@@ -237,7 +261,10 @@ class Custody:
     def _saw_part(self, chain: int, move: Takeover, entry: Entry) -> None:
         parts = self._taken.setdefault(move.number, [])
         if move.part != len(parts) + 1:
-            raise InvariantViolated(f"chain {chain} takes part {move.part} after {len(parts)}")
+            raise InvariantViolated(
+                f"chain {chain} takes part {move.part} after {len(parts)}",
+                code="craq-takeover-out-of-order",
+            )
         parts.append(entry)
         if move.last:
             self._has[chain] |= set(range(move.first, move.end))
@@ -253,7 +280,9 @@ class Custody:
         done = {d.client: d.id for m in moves if isinstance(m, Takeover) for d in m.done}
         for what, were, are in (("keys", handed.keys, keys), ("requests", handed.done, done)):
             if were != are:
-                raise InvariantViolated(f"move {number}: {_difference(what, were, are)}")
+                raise InvariantViolated(
+                    f"move {number}: {_difference(what, were, are)}", code="craq-migration-mismatch"
+                )
 
 
 def _difference(what: str, were: Mapping[Any, Any], are: Mapping[Any, Any]) -> str:

@@ -7,6 +7,7 @@ import os
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT
 from collections.abc import Awaitable, Callable, Mapping
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import error_text
 from weaklink.harness.drivers.live.hosts.probe import for_command
@@ -32,7 +33,11 @@ class Forming:
         is_over, _ = await asyncio.wait([task], timeout=LIMIT)
         if is_over and (error := task.exception()):
             del self._tasks[name]
-            raise InfrastructureError(f"{name}: {error_text(error)}")
+            raise InfrastructureError(
+                f"{name}: {error_text(error)}",
+                code=ErrorCode.SETUP_REQUEST_FAILED,
+                output=error_text(error),
+            )
         return bool(is_over)
 
 
@@ -61,5 +66,11 @@ async def run(command: list[str], folder: str = "", environment: Mapping[str, st
     text = said.decode(errors="replace").strip()
     if process.returncode:
         text = shortened(text)
-        raise InfrastructureError(f"{command[0]} ended with code {process.returncode}: {text}")
+        raise InfrastructureError(
+            f"{command[0]} ended with code {process.returncode}: {text}",
+            code=ErrorCode.COMMAND_FAILED,
+            program=command[0],
+            exit_status=process.returncode,
+            output=text,
+        )
     return text

@@ -26,6 +26,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, nearest
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -276,7 +277,9 @@ class Program(ExternalSystem):
         the script that it starts is not here."""
         if folder and self._missing:
             raise InfrastructureError(
-                f"there is no {self._missing} in {Path.cwd()}, where weaklink runs"
+                f"there is no {self._missing} in {Path.cwd()}, where weaklink runs",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                program=self._missing,
             )
         words, spec = self._names.learn(me, places, folder), self._spec
         self._places[me.name] = me

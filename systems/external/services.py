@@ -22,6 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import interval
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, nearest
 from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.external_system import (
@@ -275,7 +276,9 @@ class Services(ExternalSystem):
         finally:
             await heard.close()
         if done.type != OK:
-            raise InfrastructureError(str(done.error))
+            raise InfrastructureError(
+                str(done.error), code=ErrorCode.SETUP_REQUEST_FAILED, output=str(done.error)
+            )
 
     async def ready(self, me: NodeAddress) -> bool:
         """Whether its service says so."""

@@ -70,7 +70,11 @@ class ReplicaInvariants:
         """Log matching: index and term name an entry and, by induction, all before it. The
         configurations that a node goes by are those of its log."""
         if raft.term < seen.term:
-            raise InvariantViolated(f"{node} went back from term {seen.term} to {raft.term}")
+            raise InvariantViolated(
+                f"{node} went back from term {seen.term} to {raft.term}",
+                code="raft-term-regressed",
+                node=node,
+            )
         seen.term = raft.term
         log = raft.log
         last, last_term = log.last, log.last_term
@@ -82,25 +86,39 @@ class ReplicaInvariants:
         for index in range(start + 1, last + 1):
             entry = log.entry(index)
             if entry.term < before:
-                raise InvariantViolated(f"{node}'s log falls to term {entry.term} at {index}")
+                raise InvariantViolated(
+                    f"{node}'s log falls to term {entry.term} at {index}",
+                    code="raft-log-term-order",
+                    node=node,
+                )
             request = (before, entry.client, entry.seq)
             if self._entries.setdefault((index, entry.term), request) != request:
                 raise InvariantViolated(
-                    f"log matching: {node} holds another entry {index} of term {entry.term}"
+                    f"log matching: {node} holds another entry {index} of term {entry.term}",
+                    code="raft-log-matching",
+                    node=node,
                 )
             before = entry.term
         seen.last, seen.last_term = last, last_term
         for members in raft.membership.held:
             index = members.index
             if index > log.base and not (index <= last and log.entry(index).members == members):
-                raise InvariantViolated(f"{node} goes by members that its log does not hold")
+                raise InvariantViolated(
+                    f"{node} goes by members that its log does not hold",
+                    code="raft-membership-not-in-log",
+                    node=node,
+                )
 
     def _check_committed(self, node: NodeId, replica: Host, seen: Seen) -> None:
         """State-machine safety: nodes commit equal entries, and reach equal states. The members
         are a part of that state (thesis, chapter 5)."""
         raft = replica.raft
         if raft.commit < seen.committed:
-            raise InvariantViolated(f"{node} took back the commit of {seen.committed}")
+            raise InvariantViolated(
+                f"{node} took back the commit of {seen.committed}",
+                code="raft-commit-regressed",
+                node=node,
+            )
         if raft.commit == seen.committed and self._digests:
             return
         if not self._digests:
@@ -110,7 +128,11 @@ class ReplicaInvariants:
         seen.committed = raft.commit
         members = raft.membership.at(raft.commit)
         if members.index < self._members.index <= raft.commit:
-            raise InvariantViolated(f"{node} missed the members of entry {self._members.index}")
+            raise InvariantViolated(
+                f"{node} missed the members of entry {self._members.index}",
+                code="raft-membership-missed",
+                node=node,
+            )
         if members.index > self._members.index or not self._members.voters:
             self._members = members
 
@@ -118,7 +140,11 @@ class ReplicaInvariants:
         """Check one committed entry of a node, or the last entry that its snapshot stands for."""
         term, digest = replica.raft.log.term(index), replica.digest_at(index)
         if digest is None:
-            raise InvariantViolated(f"{node} has not applied committed entry {index}")
+            raise InvariantViolated(
+                f"{node} has not applied committed entry {index}",
+                code="raft-committed-entry-not-applied",
+                node=node,
+            )
         while index > len(self._committed):  # all who had these have snapshots in their place
             self._committed.append(UNSEEN)
             self._known_in.append(max(self._known_in[-1], replica.raft.term))
@@ -130,9 +156,15 @@ class ReplicaInvariants:
         if self._committed[index] == UNSEEN:
             self._committed[index], self._digests[index] = term, digest
         if term != self._committed[index]:
-            raise InvariantViolated(f"{node} committed another entry at {index}")
+            raise InvariantViolated(
+                f"{node} committed another entry at {index}", code="raft-commit-conflict", node=node
+            )
         if digest != self._digests[index]:
-            raise InvariantViolated(f"{node} holds another state after entry {index}")
+            raise InvariantViolated(
+                f"{node} holds another state after entry {index}",
+                code="raft-state-divergence",
+                node=node,
+            )
 
     def _check_votes(self, node: NodeId, raft: Raft[object]) -> None:
         """A node votes for one candidate a term (paper, 5.2). A candidate's vote for itself is left
@@ -141,7 +173,9 @@ class ReplicaInvariants:
             other = self._votes.setdefault((raft.term, voter), node)
             if other != node:
                 what = f"{voter} voted for {other} and for {node} in term {raft.term}"
-                raise InvariantViolated(f"one vote a term: {what}")
+                raise InvariantViolated(
+                    f"one vote a term: {what}", code="raft-double-vote", node=voter
+                )
 
     def _check_memory(self, node: NodeId, raft: Raft[object]) -> None:
         """A vote that was counted is remembered as long as the term lasts, also after a restart. A
@@ -154,7 +188,9 @@ class ReplicaInvariants:
             other = self._votes.get((raft.term, node), raft.vote)
             if other != raft.vote:
                 what = f"{node} forgot that it voted for {other} in term {raft.term}"
-                raise InvariantViolated(f"one vote a term: {what}")
+                raise InvariantViolated(
+                    f"one vote a term: {what}", code="raft-vote-forgotten", node=node
+                )
 
     def _check_leader(self, node: NodeId, raft: Raft[object]) -> None:
         """Election safety, and leader completeness for what was committed before its term."""
@@ -162,12 +198,18 @@ class ReplicaInvariants:
             return
         if self._leaders.setdefault(raft.term, node) != node:
             raise InvariantViolated(
-                f"{node} and {self._leaders[raft.term]} both lead term {raft.term}"
+                f"{node} and {self._leaders[raft.term]} both lead term {raft.term}",
+                code="raft-election-safety",
+                node=node,
             )
         index = bisect_left(self._known_in, raft.term) - 1
         term = self._committed[index]
         if index > raft.log.base and term != UNSEEN and not raft.log.has(index, term):
-            raise InvariantViolated(f"{node} leads term {raft.term} without committed {index}")
+            raise InvariantViolated(
+                f"{node} leads term {raft.term} without committed {index}",
+                code="raft-leader-completeness",
+                node=node,
+            )
 
     def _check_kept(self, rafts: Mapping[NodeId, Raft[object]]) -> None:
         """What was committed, and so what was acknowledged, is on every majority: those that may
@@ -183,4 +225,7 @@ class ReplicaInvariants:
             and not raft.log.has(index, term)
         ]
         if len(lost) >= self._members.majority:
-            raise InvariantViolated(f"committed entry {index} is lost at {', '.join(lost)}")
+            raise InvariantViolated(
+                f"committed entry {index} is lost at {', '.join(lost)}",
+                code="raft-committed-entry-lost",
+            )

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import Dump, NodeId
@@ -85,7 +86,10 @@ class Shell:
             return Request("multi", [_part(part) for part in _parts(rest)])
         if word in ("sync", "close"):
             if rest:
-                raise UserError(f"{word}: nothing comes after it, got {' '.join(rest)!r}")
+                raise UserError(
+                    f"{word}: nothing comes after it, got {' '.join(rest)!r}",
+                    code=ErrorCode.INVALID_SHELL_COMMAND,
+                )
             return Request(word)
         if word in PARTS:
             f, *value = _write(word, rest)
@@ -161,7 +165,10 @@ def _watch(rest: Sequence[str]) -> Request:
     _between("watch", rest, 1, 2)
     kind = rest[1] if len(rest) == 2 else "exists"
     if kind not in WATCHES:
-        raise UserError(f"watch: unknown kind {kind!r}: {nearest(kind, set(WATCHES))}")
+        raise UserError(
+            f"watch: unknown kind {kind!r}: {nearest(kind, set(WATCHES))}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return Request(WATCHES[kind], [_path("watch", rest[0]), True])
 
 
@@ -176,14 +183,20 @@ def _parts(rest: Sequence[str]) -> list[list[str]]:
             parts.append([])
     filled = [part for part in parts if part]
     if not filled:
-        raise UserError("multi: of what? such as: multi create /a 1; set /b 2")
+        raise UserError(
+            "multi: of what? such as: multi create /a 1; set /b 2",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return filled
 
 
 def _part(words: Sequence[str]) -> list[Any]:
     word, *rest = words
     if word not in PARTS:
-        raise UserError(f"multi: unknown write {word!r}: {nearest(word, set(PARTS))}")
+        raise UserError(
+            f"multi: unknown write {word!r}: {nearest(word, set(PARTS))}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return _write(word, rest)
 
 
@@ -193,7 +206,9 @@ def _write(word: str, rest: Sequence[str]) -> list[Any]:
         flags = [w for w in rest if w in ("-e", "-s", "-es", "-se")]
         plain = [w for w in rest if w not in flags]
         if plain and plain[0].startswith("-"):
-            raise UserError(f"create: unknown option {plain[0]}; -e or -s")
+            raise UserError(
+                f"create: unknown option {plain[0]}; -e or -s", code=ErrorCode.INVALID_SHELL_COMMAND
+            )
         _between(word, plain, 1, 2)
         letters = "".join(f for f in "es" if any(f in flag for flag in flags))
         return ["create", _path(word, plain[0]), plain[1] if len(plain) > 1 else None, letters]
@@ -202,20 +217,26 @@ def _write(word: str, rest: Sequence[str]) -> list[Any]:
         return ["setData", _path(word, rest[0]), rest[1], _version(word, rest[2:])]
     _between(word, rest, 1, 2)
     if word == "delete" and rest[0] == "/":
-        raise UserError("delete: the root cannot be deleted")
+        raise UserError("delete: the root cannot be deleted", code=ErrorCode.INVALID_SHELL_COMMAND)
     return [word, _path(word, rest[0]), _version(word, rest[1:])]
 
 
 def _between(word: str, rest: Sequence[str], least: int, most: int) -> None:
     if not least <= len(rest) <= most:
         form = next((u.form for u in USAGES if word in u.words), f"{word} PATH [VERSION]")
-        raise UserError(f"{word}: expected {form}" + (" (quote data with spaces)" if rest else ""))
+        raise UserError(
+            f"{word}: expected {form}" + (" (quote data with spaces)" if rest else ""),
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
 
 
 def _path(word: str, path: str) -> str:
     if not is_path(path):
         near = "/" + "/".join(part for part in path.split("/") if part)
-        raise UserError(f"{word}: {path!r} is no path: did you mean {near!r}?")
+        raise UserError(
+            f"{word}: {path!r} is no path: did you mean {near!r}?",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        )
     return path
 
 
@@ -223,7 +244,10 @@ def _version(word: str, rest: Sequence[str]) -> int:
     try:
         return int(rest[0]) if rest else ANY_VERSION
     except ValueError:
-        raise UserError(f"{word}: expected a whole number as version, got {rest[0]!r}") from None
+        raise UserError(
+            f"{word}: expected a whole number as version, got {rest[0]!r}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
+        ) from None
 
 
 # --- what is answered

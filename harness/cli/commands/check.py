@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import HistoryError, UserError
+from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
@@ -88,6 +88,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
     notes: list[str] = []
     anomalies: tuple[dict[str, object], ...] = ()  # each with what contradicts what
     quotes: tuple[Quote, ...] = ()  # what nodes said that is wrong
+    error: ErrorInfo | None = None  # why the file cannot be read
 
 
 def terms(
@@ -328,9 +329,13 @@ def _check_file(file: str, how: Terms) -> _Judged:
         if how.model == ZOOKEEPER:
             _ask_for_fields(history, path)
     except (UserError, HistoryError) as error:
-        cause = str(error).replace(f"{STDIN}:", "standard input:", 1)
+        cause = str(error)
+        if file == "-":
+            cause = cause.replace(str(STDIN), "standard input", 1)
         say(cause, err=True)
-        unread = Checked(file, how.model, Verdict.UNKNOWN, 0, 0.0, _ms(begun), cause)
+        unread = Checked(
+            file, how.model, Verdict.UNKNOWN, 0, 0.0, _ms(begun), cause, error=error.info
+        )
         return _Judged(unread, EXIT_USAGE)
     started = time.perf_counter()
     result, checker = _judge(file, history, how)

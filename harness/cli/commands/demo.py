@@ -7,6 +7,7 @@ import shlex
 import subprocess
 from collections.abc import Mapping, Sequence
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError, nearest
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.terminal import say
@@ -60,7 +61,10 @@ def known(name: str, flags: plan_loader.Flags) -> int:
     for command in dict.fromkeys(command for row in rows for command in row.install_commands):
         _install(command)
     if left := _missing(read[chosen], _able()):
-        raise InfrastructureError(f"{chosen} takes more than this machine has: {'; '.join(left)}")
+        raise InfrastructureError(
+            f"{chosen} takes more than this machine has: {'; '.join(left)}",
+            code=ErrorCode.DEPENDENCY_MISSING,
+        )
     say(f"{clean(read[chosen].title)}\n{clean(read[chosen].description).strip()}\n")
     code = run.run([str(plans[chosen])], flags, json=False, report=None)
     others = [stem for stem in fitting if stem != chosen]
@@ -108,4 +112,8 @@ def _install(cure: str) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         last = (done.stderr or done.stdout).strip().splitlines()[-1:]
-        raise InfrastructureError(f"{cure} failed: {' '.join(last)}")
+        raise InfrastructureError(
+            f"{cure} failed: {' '.join(last)}",
+            code=ErrorCode.INSTALL_FAILED,
+            exit_status=done.returncode,
+        )

@@ -16,8 +16,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.state_coverage import NOBODY, Situation
 from weaklink.harness.base.durations import SECOND, Nanos, show
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_UNKNOWN, EXIT_WRONG, worst_across
+from weaklink.harness.base.exit_codes import EXIT_UNKNOWN, EXIT_WRONG, worst_across
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.cli import failure_db, summary as paragraph
 from weaklink.harness.cli.commands.run import finish
 from weaklink.harness.cli.commands.shrink import Smaller, smaller
@@ -25,7 +27,7 @@ from weaklink.harness.cli.execution import Hands, attempt, outcome_of
 from weaklink.harness.cli.failure_db import FailedRuns, Saved
 from weaklink.harness.cli.progress import LINE_EVERY
 from weaklink.harness.cli.terminal import say
-from weaklink.harness.contracts.checker import Result, Verdict
+from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.fuzz import ROUNDS, drawn, drawn_settings, drawn_values, promising
 from weaklink.harness.fuzz.fault_schedules import unpromised
@@ -34,12 +36,12 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import Value
 from weaklink.harness.report import junit
 from weaklink.harness.runner import build, plan_loader
-from weaklink.harness.runner.health_check import NEVER_WORKED
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, run_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import campaign_stats
+from weaklink.harness.store.error_findings import error_finding
 from weaklink.harness.store.run_directory import ask_inside, folder_name, load_outcome, write_json
 from weaklink.harness.store.run_result import RunResult, gist, judge
 from weaklink.harness.store.triage import morning
@@ -333,7 +335,11 @@ class _Campaign:
             self._remember()
             if outcome.exit == EXIT_WRONG and outcome.folder and not piece.is_smallest:
                 self._to_shrink.append(outcome)
-            notes = [f"drawn for this run: {_shared([values])}"] if values else []
+            notes = (
+                [RunNote(NoteCode.RANDOM_SETTINGS, f"drawn for this run: {_shared([values])}")]
+                if values
+                else []
+            )
             paragraph.say_run(replace(outcome, notes=(*outcome.notes, *notes)), piece.plan)
         if time.monotonic() - self._said > LINE_EVERY:
             self._said = time.monotonic()
@@ -375,18 +381,15 @@ def _shared(runs: Sequence[Drawn]) -> str:
 def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
     """A program may refuse to start or to work with the `values` that were drawn for it. That is no
     failure: the runs that keep their plan's values say whether it works at all."""
-    if (
-        outcome.exit != EXIT_BROKEN
-        or not values
-        or not isinstance(build.system_of(plan), ExternalSystem)
-    ):
+    if outcome.error is None or not values or not isinstance(build.system_of(plan), ExternalSystem):
         return outcome
-    why = outcome.notes[0].partition(" (all of it: ")[0]
-    if outcome.ops and NEVER_WORKED not in why:  # something else broke
+    error = outcome.error
+    if outcome.ops and error.code != ErrorCode.OPERATION_NEVER_SUCCEEDED:  # Something else failed.
         return outcome
-    first, *log = why.splitlines()
-    cause = clean(f"{gist(first)}: {log[-1]}" if log else gist(first))
-    results = {"nodes": judge("nodes", Result(Verdict.UNKNOWN, cause), {})}
+    last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]
+    message = clean(": ".join([gist(error.message), *last_log_line]))
+    finding = replace(error_finding(error), message=message)
+    results = {"nodes": judge("nodes", Result.unknown(finding), {})}
     return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import httpx
 from msgspec.structs import asdict, replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_WRONG
 from weaklink.harness.cli import failure_db
@@ -109,8 +110,13 @@ class _Repository:
             if answer.is_success:
                 return answer.json()
         except (httpx.HTTPError, ValueError) as error:
-            raise InfrastructureError(f"GitHub did not answer: {error}") from None
-        raise InfrastructureError(f"GitHub answered {answer.status_code}: {answer.text[:200]}")
+            raise InfrastructureError(
+                f"GitHub did not answer: {error}", code=ErrorCode.GITHUB_REQUEST_FAILED
+            ) from None
+        raise InfrastructureError(
+            f"GitHub answered {answer.status_code}: {answer.text[:200]}",
+            code=ErrorCode.GITHUB_REQUEST_FAILED,
+        )
 
     def close(self) -> None:
         """Close the connection."""

@@ -14,7 +14,8 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
-from weaklink.harness.base.errors import InfrastructureError, UserError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.cli.commands import mutate, run
 from weaklink.harness.cli.help_parser import forms_of_peers, lines_about, manual, takes_port
@@ -210,10 +211,14 @@ def _look_around(command: Sequence[str], nodes: int) -> Seen:
             break
     if best is None:
         assert why is not None
-        raise InfrastructureError("\n".join([str(why), *_advice(command, nodes)]))
+        raise why.with_context(
+            hint="\n".join(filter(None, [why.info.fields.get("hint"), *_advice(command, nodes)]))
+        )
     if best.found and best.apart:
         text = f"{' and '.join(best.apart)} do not get what n1 was told: do they know one another?"
-        raise InfrastructureError("\n".join([text, *_advice(command, nodes)]))
+        raise InfrastructureError(
+            text, code=ErrorCode.NODES_NOT_REPLICATING, hint="\n".join(_advice(command, nodes))
+        )
     return best
 
 
@@ -250,7 +255,7 @@ def _started(options: Mapping[str, Any], nodes: int) -> Seen:
     try:
         return _look(options, nodes)
     except InfrastructureError as error:
-        if os.geteuid() or not AS_ROOT.search(str(error)):
+        if os.geteuid() or not AS_ROOT.search(error.info.fields.get("log_tail", "")):
             raise
     return _look({**options, "refuses_root": True}, nodes)
 
@@ -265,7 +270,7 @@ def _look(options: Mapping[str, Any], nodes: int) -> Seen:
         concurrency=nodes,
         pipeline=PIPELINE,
     )
-    troubles: list[str] = []
+    troubles: list[ErrorInfo] = []
     with Console(setup, lambda op: None, troubles.append) as console:
         places = {node: console.place(node) for node in system.nodes}
         for node, place in places.items():
@@ -279,7 +284,7 @@ def _look(options: Mapping[str, Any], nodes: int) -> Seen:
                 )
             return Seen(options, found, forgets=_forgets(console, found, node))
         if troubles:
-            raise InfrastructureError(troubles[0])
+            raise InfrastructureError.from_info(troubles[0])
         return Seen(
             options, greeting=console.call(protocol_detection.greeting(places[system.nodes[0]]))
         )

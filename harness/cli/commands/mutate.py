@@ -272,7 +272,7 @@ def _share(some: int, told: Sequence[RunResult]) -> str:
 def _why(run: RunResult) -> str:
     """Why nobody knows what came of a run."""
     causes = [it.cause for it in run.results.values() if it.exit == EXIT_UNKNOWN and it.cause]
-    return (causes or list(run.notes) or ["nobody knows why"])[0]
+    return str(next(filter(None, (*causes, run.error, *run.notes)), "nobody knows why"))
 
 
 def _say(lie: str, text: str) -> None:

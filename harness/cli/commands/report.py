@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, convert
 
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, worst_within
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.commands.run import plain, write_index
 from weaklink.harness.cli.terminal import say, say_json
@@ -43,7 +44,7 @@ def redraw(name: str) -> int:
     again = judge_again(folder, None)
     stored = again.run.results
     plan = again.run.plan
-    told = [str(note) for note in stored.get("notes") or ()]
+    told = [_stored_note(note) for note in stored.get("notes") or ()]
     notes = report.draw(
         folder,
         plan,
@@ -54,15 +55,19 @@ def redraw(name: str) -> int:
         duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
         warning="; ".join(again.notes),
         told=told,
-        broke=told[0] if told and stored.get("exit") == EXIT_BROKEN else "",
+        error=convert(stored.get("error"), ErrorInfo | None),
         command=replay_command(folder),  # not what is kept: who made the folder would choose it
     )
-    for note in dict.fromkeys((*again.notes, *notes)):
+    for note in dict.fromkeys((*again.notes, *map(str, notes))):
         say(f"note: {note}")
     if plan_loader.is_in_results(folder):
         write_index(folder.resolve().parent.parent)
     say(f"{folder / 'report.html'}")
     return 0
+
+
+def _stored_note(note: object) -> RunNote:
+    return RunNote(NoteCode.UNCLASSIFIED, note) if isinstance(note, str) else convert(note, RunNote)
 
 
 def _ask_to_write(folder: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos, typed
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.base.exit_codes import (
-    EXIT_BROKEN,
     EXIT_OK,
     EXIT_WRONG,
     worst_across,
@@ -123,7 +123,7 @@ def _quietly(
 
 def _say(outcome: RunResult, plan: Plan, *, json: bool) -> None:
     if json:
-        error = {"error": "; ".join(outcome.notes)} if outcome.exit == EXIT_BROKEN else {}
+        error = {"error": asdict(outcome.error)} if outcome.error else {}
         say_json(plain(plan, outcome.folder, outcome.results, outcome.exit) | error)
     else:
         summary.say_run(outcome, plan)

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.terminal import Terminal
 from weaklink.harness.contracts.driver import Setup, SystemSpec
@@ -157,9 +157,9 @@ class Shell:
         )
         self._terminal.say(f"* {event}")
 
-    def trouble(self, text: str) -> None:
+    def trouble(self, error: ErrorInfo) -> None:
         """Tell the user that a node has ended by itself."""
-        self._terminal.say(f"* {text}")
+        self._terminal.say(f"* {error}")
 
     def _open(self) -> None:
         """Wait until somebody leads, and open a session at each node."""

@@ -32,6 +32,7 @@ from distributed import CancelledError, Client, Future, WorkerPlugin, get_worker
 from distributed.scheduler import KilledWorker
 from msgspec.structs import replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED
 from weaklink.harness.cli.executors.remote_task import Errand, Files, read, write
@@ -40,7 +41,7 @@ from weaklink.harness.drivers.live.hosts import upload
 from weaklink.harness.drivers.live.hosts.bootstrap import cache, unpack
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.process_pool import FOREVER, STOPPING
+from weaklink.harness.runner.process_pool import FOREVER, STOPPING, worker_lost_error
 from weaklink.harness.runner.repro_command import program
 from weaklink.harness.store.run_directory import ask_inside, new_folder
 from weaklink.harness.store.run_result import RunResult
@@ -73,7 +74,9 @@ def carry_out(
     try:
         client = Client(address, timeout=REACHED)
     except (OSError, ValueError) as error:
-        raise InfrastructureError(f"no Dask scheduler answers at {address}: {error}") from None
+        raise InfrastructureError(
+            f"no Dask scheduler answers at {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
+        ) from None
     with client:
         try:
             _ask_alike(client)
@@ -84,7 +87,9 @@ def carry_out(
             finally:
                 client.unregister_worker_plugin(crew)
         except (OSError, CancelledError) as error:  # the scheduler was lost, or a disk is full
-            raise InfrastructureError(f"--cluster {address}: {error}") from error
+            raise InfrastructureError(
+                f"--cluster {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
+            ) from error
 
 
 def _shared_out(
@@ -133,7 +138,11 @@ def _ask_alike(client: Client) -> None:
         say("the cluster has no workers yet: waiting for one", err=True)
     for address, worker in versions["workers"].items():
         if wrong := unlike(here, worker["packages"]):
-            raise InfrastructureError(f"the worker at {address} needs {', '.join(wrong)}")
+            raise InfrastructureError(
+                f"the worker at {address} needs {', '.join(wrong)}",
+                code=ErrorCode.DASK_WORKER_INCOMPATIBLE,
+                host=address,
+            )
 
 
 def unlike(here: Mapping[str, str | None], there: Mapping[str, str | None]) -> list[str]:
@@ -180,9 +189,11 @@ def _came(future: Future) -> Any:
     try:
         came = future.result()
     except KilledWorker:
-        return InfrastructureError("worker after worker was lost while at it")
-    if isinstance(came, str):
-        return InfrastructureError(f"its process {came}")
+        return InfrastructureError(
+            "worker after worker was lost while at it", code=ErrorCode.WORKER_CRASHED
+        )
+    if isinstance(came, InfrastructureError):
+        return came
     is_done, answer = pickle.loads(came)
     if not is_done:
         raise answer
@@ -257,7 +268,7 @@ class _Crew(WorkerPlugin):  # type: ignore[misc]
                 answer: bytes = pipe.recv_bytes()
             except (EOFError, OSError):
                 if (code := process.wait()) or is_new:  # else it was idle for too long
-                    return "gave no sign of life" if is_late else f"ended ({code})"
+                    return worker_lost_error(code, timed_out=is_late)
             else:
                 self._free.append((process, pipe))
                 return answer

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import (
@@ -62,7 +63,11 @@ class Operator:
         if now.launch(*self._laid(member)) == self.database(member.name).launch(
             *self._laid(member)
         ):
-            raise InfrastructureError(f"{member.name} would be started as before")
+            raise InfrastructureError(
+                f"{member.name} would be started as before",
+                code=ErrorCode.UPGRADE_UNAVAILABLE,
+                node=member.name,
+            )
         return now
 
     async def change(self, member: Member, to: ExternalSystem) -> dict[str, str]:
@@ -95,7 +100,11 @@ class Operator:
             await self._run(member, part, part.backup, file)
             self._backup = await call(host_files.read, file)
             if not self._backup:
-                raise InfrastructureError(f"{member.name}: there is nothing in its backup")
+                raise InfrastructureError(
+                    f"{member.name}: there is nothing in its backup",
+                    code=ErrorCode.BACKUP_EMPTY,
+                    node=member.name,
+                )
             return {"bytes": len(self._backup)}
         await call(host_files.write, file, self._backup)
         await call(host_files.move, member.data, before)
@@ -123,7 +132,11 @@ class Operator:
         ran = await task
         if ran.code:
             raise InfrastructureError(
-                f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}"
+                f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}",
+                code=ErrorCode.COMMAND_FAILED,
+                program=command[0],
+                exit_status=ran.code,
+                output=ran.text,
             )
         return {"exit": 0}
 
@@ -134,4 +147,11 @@ class Operator:
         command = make(me, own, folder, file)
         ran = await member.host.run(command, limit=part.node_settings.startup_timeout_s)
         if ran.code:
-            raise InfrastructureError(f"{member.name}: {shlex.join(command)}: {ran.text}")
+            raise InfrastructureError(
+                f"{member.name}: {shlex.join(command)}: {ran.text}",
+                code=ErrorCode.COMMAND_FAILED,
+                node=member.name,
+                program=command[0],
+                exit_status=ran.code,
+                output=ran.text,
+            )

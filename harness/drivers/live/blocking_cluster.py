@@ -14,7 +14,8 @@ from typing import Any, TypeVar
 from msgspec import UNSET, UnsetType
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.contracts.driver import Invoke, Setup
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
@@ -40,7 +41,7 @@ class Console:
     """
 
     def __init__(
-        self, setup: Setup, observed: Callable[[Op], None], trouble: Callable[[str], None]
+        self, setup: Setup, observed: Callable[[Op], None], trouble: Callable[[ErrorInfo], None]
     ) -> None:
         assert setup.pipeline == PIPELINE
         self._setup = setup
@@ -110,7 +111,8 @@ class Console:
         while not is_so(self.view()):
             if time.monotonic() > end:
                 raise InfrastructureError(
-                    f"the nodes are up, but nobody leads after {LEADER_LIMIT:.0f} s"
+                    f"the nodes are up, but nobody leads after {LEADER_LIMIT:.0f} s",
+                    code=ErrorCode.NO_LEADER,
                 )
             time.sleep(0.01)
 
@@ -140,7 +142,7 @@ class Console:
             self._ready.set_result(None)
             while True:
                 await asyncio.sleep(0.1)
-                for troubles in (stage.cluster.unhealthy, stage.cluster.hindered):
+                for troubles in (stage.cluster.node_failures, stage.cluster.infrastructure_errors):
                     while troubles:
                         self._trouble(troubles.pop(0))
         finally:

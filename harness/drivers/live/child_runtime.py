@@ -15,6 +15,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
 
+from weaklink.harness.base.error_codes import ErrorCode
+
 try:
     from uvloop import new_event_loop
 except ImportError:  # in a simulated world, where asyncio itself has to do
@@ -49,7 +51,9 @@ def allow_files(count: int) -> None:
         return
     if count > most != resource.RLIM_INFINITY:
         what = f"only {most} files may be open at a time (ulimit -n)"
-        raise InfrastructureError(f"{what}, and this run needs {count} or more")
+        raise InfrastructureError(
+            f"{what}, and this run needs {count} or more", code=ErrorCode.OPEN_FILE_LIMIT
+        )
     resource.setrlimit(resource.RLIMIT_NOFILE, (count, most))
 
 

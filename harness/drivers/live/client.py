@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import ClientFactory, Invoke, Setup
@@ -278,7 +279,11 @@ class Gateway:
         try:
             await session.opening
         except OSError as error:
-            raise InfrastructureError(f"no client can be started: {error_text(error)}") from error
+            raise InfrastructureError(
+                f"no client can be started: {error_text(error)}",
+                code=ErrorCode.CLIENT_START_FAILED,
+                output=error_text(error),
+            ) from error
 
     def forget(self, name: NodeId) -> None:
         """Close a client that has retired; one that is slow to start goes on with another name."""

@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import InfrastructureError, PortTaken
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
+from weaklink.harness.base.notes import RunNote
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import (
@@ -59,8 +61,8 @@ class Cluster(ABC):
         origin: The monotonic clock at the start of the run.
         stood: How long the controller has been suspended since then.
         tags: The tags of the active link faults.
-        unhealthy: Failures that are attributed to the nodes.
-        hindered: Failures that are not attributed to the nodes.
+        node_failures: Failures that are attributed to the nodes.
+        infrastructure_errors: Failures that are not attributed to the nodes.
         secret: Authenticates the run's connections. It is sent only through control pipes.
         failed: Completes with an error when a host or the fabric is lost.
     """
@@ -76,8 +78,8 @@ class Cluster(ABC):
         self.awaited = Awaited(setup.moments, self.roles.begins)
         self.members = Members(setup.system.nodes, self.awaited)
         self.tags: set[str] = set()
-        self.unhealthy: list[str] = []
-        self.hindered: list[str] = []
+        self.node_failures: list[ErrorInfo] = []
+        self.infrastructure_errors: list[ErrorInfo] = []
         self.secret = secrets.token_bytes(32)
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         names = tuple(everyone(setup.system))
@@ -189,11 +191,11 @@ class Cluster(ABC):
         return dumps
 
     async def final_dump(self, node: NodeId) -> Dump | None:
-        """Return a node's state at the end of the run. A node that fails to is unhealthy."""
+        """Return a node's state at the end of the run. A failure to do so is a node failure."""
         try:
             return await self.dump(node)
         except InfrastructureError as error:
-            self.unhealthy.append(str(error))
+            self.node_failures.append(error.info)
             return None
 
     async def figures(self) -> dict[str, Any]:
@@ -208,7 +210,7 @@ class Cluster(ABC):
             **traffic,
         }
 
-    async def notes(self) -> Sequence[str]:
+    async def notes(self) -> Sequence[RunNote]:
         """Return remarks that help the user to interpret the run."""
         return ()
 
@@ -285,7 +287,8 @@ class Cluster(ABC):
 
     async def blame(self, node: NodeId, error: InfrastructureError) -> None:
         """Record that a node is not running, and attribute that to it or to its environment."""
-        (self.hindered if isinstance(error, PortTaken) else self.unhealthy).append(str(error))
+        is_external = error.code == ErrorCode.PORT_IN_USE
+        (self.infrastructure_errors if is_external else self.node_failures).append(error.info)
 
     async def _on_exit(self, member: Member, error: InfrastructureError | None) -> None:
         if error is not None:

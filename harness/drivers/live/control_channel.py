@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Mend, Shape
 from weaklink.harness.history.node_state import Dump, NodeId
@@ -70,11 +71,9 @@ class Ready(Struct, frozen=True, tag=True):
 
 
 class Failed(Struct, frozen=True, tag=True):
-    """From any process: it cannot do what it was asked, and ends; perhaps since another program has
-    its port."""
+    """From any process: it cannot do what it was asked to do, and exits."""
 
-    why: str
-    is_taken: bool = False
+    error: ErrorInfo
 
 
 class RoleNote(Struct, frozen=True, tag=True):

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import (
@@ -99,7 +100,7 @@ class _Run:
                 figures["stood_still_s"] = round(missed / SECOND, 1)
             await cluster.catch_up()
             self._on_status(Status(self._clock.now(), cluster.view()))
-            ill = tuple(cluster.unhealthy), tuple(cluster.hindered)
+            ill = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
             return Ending(dumps, None, figures, *ill, notes=await cluster.notes())
         finally:
             self._wakes.close()
@@ -114,7 +115,8 @@ class _Run:
         except TimeoutError:
             if before is None:
                 raise InfrastructureError(
-                    "some processes have not ended, though they were killed"
+                    "some processes have not ended, though they were killed",
+                    code=ErrorCode.CLEANUP_TIMEOUT,
                 ) from None
 
     async def _until_all_is_asked(self) -> None:

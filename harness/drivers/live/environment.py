@@ -127,9 +127,11 @@ class Stage:
             if isinstance(action, Start):
                 await cluster.blame(action.node, error)
             elif isinstance(action, ClockFault):  # the node was asked, and did not answer
-                cluster.unhealthy.append(str(error))
+                cluster.node_failures.append(error.info)
             else:
-                cluster.hindered.append(f"a fault could not be carried out: {error}")
+                cluster.infrastructure_errors.append(
+                    error.info.with_context("a fault could not be carried out")
+                )
             return Outcome(False, str(error))
         if outcome.done:
             cluster.ills.note(action)

@@ -20,7 +20,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.errors import InfrastructureError, PortTaken
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -176,16 +178,22 @@ class ExternalCluster(Cluster):
                 InfrastructureError
             ):  # A lost host is reported through `failed`.
                 if conflict := await member.host.call(taken, place.address, ports):
-                    error = PortTaken(f"{conflict} while {node} was down: {error}")
+                    error = InfrastructureError(
+                        f"{conflict} while {node} was down: {error.info.message}",
+                        code=ErrorCode.PORT_IN_USE,
+                        **error.info.fields,
+                    )
         restarts = self.database.service_of(node).node_settings.restart_on_exit
         if member.running is None and restarts is False:
-            error = type(error)(f"{error}\n{RESTART_HINT}")
+            hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
+            error = error.with_context(hint="\n".join(hints))
         if member.running is None and restarts:
             self._restarter.schedule(member)
-        elif isinstance(error, PortTaken) or not self._lacks_peers(member):
+        elif error.code == ErrorCode.PORT_IN_USE or not self._lacks_peers(member):
             await super().blame(node, error)
         else:
-            self.hindered.append(f"others were down or cut off meanwhile: {error}")
+            context = "others were down or cut off meanwhile"
+            self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
 
     # Faults
 
@@ -224,7 +232,7 @@ class ExternalCluster(Cluster):
             try:
                 return Outcome(True, "", await operator.finish(action.tag))
             except InfrastructureError as error:
-                self.unhealthy.append(str(error))
+                self.node_failures.append(error.info)
                 return Outcome(False, str(error))
         member = self._nodes[action.node]
         if not isinstance(action, Change):
@@ -242,7 +250,7 @@ class ExternalCluster(Cluster):
             return None if state is None else dump_of([], state)
         except Exception as error:
             event = f"did not say what it holds ({error_text(error)})"
-            raise InfrastructureError(await self._nodes[node].describe(event)) from error
+            raise await self._nodes[node].error(ErrorCode.DUMP_FAILED, event) from error
 
     async def final_dump(self, node: NodeId) -> Dump | None:
         """Return a node's final state, with retries because it may still be recovering.
@@ -261,10 +269,11 @@ class ExternalCluster(Cluster):
         backend = {"disk": self._disks.kind} if self._disks.kind else {}
         return {**await super().figures(), **backend}
 
-    async def notes(self) -> Sequence[str]:
+    async def notes(self) -> Sequence[RunNote]:
         """Return notes on missing namespaces, restarted nodes and unreachable services."""
         if isinstance(self.hosts, LocalHosts) and self.hosts.why:
-            return (f"nodes have no networks of their own: {self.hosts.why}. {RELAY_WARNING}",)
+            message = f"nodes have no networks of their own: {self.hosts.why}. {RELAY_WARNING}"
+            return (RunNote(NoteCode.NO_NETWORK_ISOLATION, message),)
         restarts = self._restarter.notes()
         hints = await self.network.unreachable_service_hints(*distinct(self.hosts), self.hosts.own)
-        return (*restarts, *hints)
+        return (*restarts, *(RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints))

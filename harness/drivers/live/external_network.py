@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.harness.contracts.nemesis import CLIENTS
@@ -247,4 +248,9 @@ class ExternalNetwork:
 async def _run_nft(host: Host, command: Sequence[str], script: str) -> None:
     result = await host.run(command, input=script.encode())
     if result.code:
-        raise InfrastructureError(f"{host.name}: {result.complaint}")
+        raise InfrastructureError(
+            f"{host.name}: {result.complaint}",
+            code=ErrorCode.NETWORK_SETUP_FAILED,
+            host=host.name,
+            output=result.complaint,
+        )

@@ -10,6 +10,7 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -63,7 +64,11 @@ class ReadinessProbe:
             if ready_text:
                 log = await member.host.call(host_files.read, member.log)
                 if ready_text.encode() not in log:
-                    raise InfrastructureError(f"its log does not say {ready_text!r}")
+                    raise InfrastructureError(
+                        f"its log does not say {ready_text!r}",
+                        code=ErrorCode.NODE_NOT_READY,
+                        node=member.name,
+                    )
             elif not place.ports and time.monotonic() < started + SETTLE_TIME_S:
                 return False
             await _accepts_connections(place)
@@ -100,7 +105,9 @@ class ReadinessProbe:
             reason = await _failure_reason(check(place))
             # If the node has exited, any response came from another program.
             if member.running is None or member.running.ended.is_set():
-                raise await self._startup_error(member, f"ended before it was {state}")
+                raise await self._startup_error(
+                    member, ErrorCode.NODE_START_FAILED, f"ended before it was {state}"
+                )
             if not reason:
                 self._network.open_relays(member.name, for_clients=True)
                 return
@@ -108,14 +115,18 @@ class ReadinessProbe:
                 if port := place.ports.get("client", 0):
                     reason = await member.host.call(elsewhere, member.running.pid, port) or reason
                 raise await self._startup_error(
-                    member, f"not {state} in {timeout_s:g} s ({reason})"
+                    member,
+                    ErrorCode.NODE_START_TIMEOUT,
+                    f"not {state} in {timeout_s:g} s ({reason})",
                 )
             await asyncio.sleep(READY_INTERVAL_S)
 
-    async def _startup_error(self, member: Member, event: str) -> InfrastructureError:
-        message = await member.describe(event)
+    async def _startup_error(
+        self, member: Member, code: ErrorCode, event: str
+    ) -> InfrastructureError:
+        error = await member.error(code, event)
         hints = await self._network.unreachable_service_hints(member.host)
-        return InfrastructureError("\n".join([message, *hints]))
+        return error.with_context(hint="\n".join(hints))
 
 
 async def poll_role(

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Collection, Mapping
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsSetupTasks
 from weaklink.harness.contracts.nemesis import CLIENTS
@@ -77,14 +78,22 @@ class StartupSequence:
         try:
             async with asyncio.timeout(timeout_s):
                 await running.ended.wait()
-            failure = ""
+            timed_out = False
         except TimeoutError:
-            failure = f"has not ended in {timeout_s:g} s"
-        if (code := await running.reap()) and not failure:
-            failure = f"ended with code {code}"
-        if failure:
-            lines = await job.host.call(host_files.tail, job.log)
-            raise InfrastructureError(f"{job.name} {failure}; last lines of {job.log}: {lines}")
+            timed_out = True
+        status = await running.reap()
+        if timed_out or status:
+            event = (
+                f"has not ended in {timeout_s:g} s" if timed_out else f"ended with code {status}"
+            )
+            raise InfrastructureError(
+                f"{job.name} {event}",
+                code=ErrorCode.JOB_TIMEOUT if timed_out else ErrorCode.JOB_FAILED,
+                node=job.name,
+                exit_status=status,
+                log_path=job.log,
+                log_tail=await job.host.call(host_files.tail, job.log),
+            )
 
     async def _run_setup_task(self, system: SupportsSetupTasks, name: str) -> None:
         """Retry a setup task until it succeeds or times out."""
@@ -97,5 +106,5 @@ class StartupSequence:
             except InfrastructureError as error:
                 if time.monotonic() > deadline:
                     message = f"{name} could not be done in {timeout_s:g} s"
-                    raise InfrastructureError(f"{message}: {error}") from None
+                    raise error.with_context(message) from None
             await asyncio.sleep(SETUP_RETRY_DELAY_S)

@@ -17,6 +17,7 @@ import struct
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import ClockFault, Nemesis, Outcome, moves_clocks
 from weaklink.harness.drivers.live import clocks, node_faults
@@ -49,7 +50,7 @@ class ProgramClocks:
             try:
                 environment |= await member.host.call(prepare, member.folder, program)
             except InfrastructureError as error:
-                raise InfrastructureError(f"node {member.name}: {error}") from None
+                raise error.with_context(f"node {member.name}", node=member.name) from None
         return environment
 
     async def set_clock(self, action: ClockFault, member: Member) -> Outcome:
@@ -84,7 +85,11 @@ def prepare(folder: str, program: str) -> dict[str, str]:
     program cannot be reached so, or there is no C compiler."""
     why = unreachable(program)
     if why:
-        raise InfrastructureError(f"the clock of {program} cannot be moved: {why}")
+        raise InfrastructureError(
+            f"the clock of {program} cannot be moved: {why}",
+            code=ErrorCode.CLOCK_FAULTS_UNAVAILABLE,
+            program=program,
+        )
     library = built("faketime.c", shared=True)
     path = Path(folder) / clocks.FILE
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -93,6 +94,7 @@ async def select_fabric(
             if isinstance(hosts, LocalHosts) and hosts.why:
                 reason = f"nodes cannot have networks of their own: {hosts.why}"
             raise InfrastructureError(
-                f"hosts: {hosts.kind}: links cannot be disturbed here: {reason}"
+                f"hosts: {hosts.kind}: links cannot be disturbed here: {reason}",
+                code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
             )
     return Proxied(names, hosts, options.base_port, str(setup.seed), secret, failed)

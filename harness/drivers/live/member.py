@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Unpack
 
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorFields, InfrastructureError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host, Pipe, Running, Task
 from weaklink.harness.history import assertions
@@ -64,7 +65,7 @@ class Member:
             TimeoutError: If the node does not respond in time.
         """
         if self.running is None:
-            raise InfrastructureError(await self.describe("ended by itself"))
+            raise await self.error(ErrorCode.NODE_CRASHED, "ended by itself")
         response = self._response = asyncio.get_running_loop().create_future()
         send()
         try:
@@ -85,13 +86,16 @@ class Member:
         self._response.set_exception(error)
         return True
 
-    async def describe(self, event: str) -> str:
-        """Return a message that reports `event` together with the last lines of the node's log."""
+    async def error(
+        self, code: ErrorCode, event: str, **fields: Unpack[ErrorFields]
+    ) -> InfrastructureError:
+        """Return an error that reports `event`, with the last lines of the node's log."""
         try:
             lines = await self.host.call(host_files.tail, self.log)
         except InfrastructureError as error:
             lines = f"({error})"
-        return f"node {self.name} {event}; last lines of {self.log}: {lines}"
+        fields.update(node=self.name, log_path=self.log, log_tail=lines)
+        return InfrastructureError(f"node {self.name} {event}", code=code, **fields)
 
     async def measure(self) -> None:
         """Update the node's peak memory use."""

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.permissions import is_private
 from weaklink.harness.drivers.live.hosts.bootstrap import cache
@@ -28,7 +29,9 @@ def built(source: str | Path, *, shared: bool = False, packages: Sequence[str] =
     try:
         folder = Path(cache("native"))
     except OSError as error:
-        raise InfrastructureError(f"{path.name} cannot be built: {error}") from None
+        raise InfrastructureError(
+            f"{path.name} cannot be built: {error}", code=ErrorCode.BUILD_FAILED, errno=error.errno
+        ) from None
     binary = folder / f"{path.stem}-{key}{'.so' if shared else ''}"
     if not (binary.exists() and is_private(str(binary))):
         _build(path, binary, [*flags, *_flags(path.name, packages)], packages)
@@ -47,12 +50,18 @@ def _flags(source: str, packages: Sequence[str]) -> list[str]:
         )
     except FileNotFoundError:
         raise InfrastructureError(
-            f"{source} needs pkg-config to be built: apt-get install pkg-config"
+            f"{source} needs pkg-config to be built: apt-get install pkg-config",
+            code=ErrorCode.DEPENDENCY_MISSING,
+            program="pkg-config",
         ) from None
     if result.returncode:
         names = " ".join(packages)
         wanted = " ".join(f"lib{name}-dev" for name in packages)
-        raise InfrastructureError(f"{source} needs {names} to be built: apt-get install {wanted}")
+        raise InfrastructureError(
+            f"{source} needs {names} to be built: apt-get install {wanted}",
+            code=ErrorCode.DEPENDENCY_MISSING,
+            program=names,
+        )
     return result.stdout.split()
 
 
@@ -61,12 +70,20 @@ def _build(path: Path, binary: Path, flags: Sequence[str], packages: Sequence[st
     time."""
     compiler = which("cc") or which("gcc")
     if compiler is None:
-        raise InfrastructureError(f"{path.name} needs a C compiler: apt-get install gcc libc6-dev")
+        raise InfrastructureError(
+            f"{path.name} needs a C compiler: apt-get install gcc libc6-dev",
+            code=ErrorCode.DEPENDENCY_MISSING,
+            program="cc",
+        )
     half = binary.with_name(f"{binary.name}.{os.getpid()}")
     command = [compiler, str(path), "-o", str(half), *flags]
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
     if done.returncode:
         half.unlink(missing_ok=True)
-        raise InfrastructureError(f"{path.name} cannot be built: {done.stderr.strip()}")
+        raise InfrastructureError(
+            f"{path.name} cannot be built: {done.stderr.strip()}",
+            code=ErrorCode.BUILD_FAILED,
+            output=done.stderr.strip(),
+        )
     half.chmod(0o755)
     half.replace(binary)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import InfrastructureError, PortTaken
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
@@ -108,7 +108,7 @@ class Node:
         try:
             ports = await self._network.listen(begin.address, begin.ports)
         except InfrastructureError as error:
-            self.channel.send(control_channel.Failed(str(error), isinstance(error, PortTaken)))
+            self.channel.send(control_channel.Failed(error.info))
             return
         gc.freeze()  # what is built now stays: the collector need not look at it again
         self.channel.send(control_channel.Listening(*ports))
@@ -123,7 +123,9 @@ class Node:
         except InfrastructureError as error:
             self._log(str(error))
             self._core = None
-            self.channel.send(control_channel.Failed(f"node {self._me} cannot start: {error}"))
+            self.channel.send(
+                control_channel.Failed(error.info.with_context(f"node {self._me} cannot start"))
+            )
             return
         self._log(f"start with {len(stored)} records")
         if self._disk.dropped:

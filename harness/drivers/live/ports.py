@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import NodeAddress
 
@@ -36,9 +37,9 @@ class Reserved:
             ours = self._held[port] = socket.socket()
             if refusal := _refusal(ours, place.address, port):
                 self.close()
-                raise InfrastructureError(
-                    f"port {port} is {refusal}: node {place.name} asked for it"
-                )
+                code = ErrorCode.PORT_IN_USE if refusal == IN_USE else ErrorCode.PORT_UNAVAILABLE
+                message = f"port {port} is {refusal}: node {place.name} asked for it"
+                raise InfrastructureError(message, code=code, node=place.name, port=port)
 
     def share(self) -> None:
         """The node listens where clients come. If its program shares that port with us, it always
@@ -74,7 +75,10 @@ def free(address: str, count: int) -> list[int]:
         with socket.socket() as ours, suppress(OSError):
             ours.bind((address, port))  # refused also where another waits to listen
             ports.append(port)
-    raise InfrastructureError(f"there are no {count} free ports between {FREE[0]} and {FREE[-1]}")
+    raise InfrastructureError(
+        f"there are no {count} free ports between {FREE[0]} and {FREE[-1]}",
+        code=ErrorCode.NO_FREE_PORTS,
+    )
 
 
 def taken(address: str, ports: Sequence[int]) -> str:

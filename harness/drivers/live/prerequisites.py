@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import apt, pip
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -19,7 +20,11 @@ def check_client_libraries(services: Iterable[ExternalSystem]) -> None:
         library = service.client_settings.library
         if library is not None and find_spec(library.module) is None:
             message = f"system {service.name!r} needs the Python library {library.module}"
-            raise InfrastructureError(f"{message}: {pip(library.package)}")
+            raise InfrastructureError(
+                f"{message}: {pip(library.package)}",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                program=library.module,
+            )
 
 
 async def check_programs(
@@ -46,4 +51,9 @@ async def check_programs(
             message = f"system {service_name!r} needs the {kind} {requirement.name}"
             hint = f": {pip(requirement.pypi)}" if requirement.pypi else ""
             hint = f": {apt(requirement.package)}" if requirement.package else hint
-            raise InfrastructureError(f"{host.name}: {message}{hint}")
+            raise InfrastructureError(
+                f"{host.name}: {message}{hint}",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                host=host.name,
+                program=requirement.name,
+            )

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import AN_HOUR, Nanos
-from weaklink.harness.base.errors import InfrastructureError, PortTaken
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import FULL, ClockFault, Outcome, Role, moves_clocks
 from weaklink.harness.drivers.live import control_channel, host_files, node_faults
@@ -154,10 +155,13 @@ async def _request(member: Member, request: Any, timeout_s: float) -> Any:
     try:
         response = await member.request(send, timeout_s)
     except TimeoutError:
-        state = "done with its dump" if isinstance(request, control_channel.AskDump) else "ready"
-        raise InfrastructureError(
-            await member.describe(f"not {state} in {timeout_s:.0f} s")
-        ) from None
+        if isinstance(request, control_channel.AskDump):
+            code, event = ErrorCode.DUMP_FAILED, "not done with its dump"
+        elif isinstance(request, control_channel.AskClock):
+            code, event = ErrorCode.NODE_UNRESPONSIVE, "did not report its clock"
+        else:
+            code, event = ErrorCode.NODE_START_TIMEOUT, "not ready"
+        raise await member.error(code, f"{event} in {timeout_s:.0f} s") from None
     if isinstance(response, control_channel.Failed):
-        raise (PortTaken if response.is_taken else InfrastructureError)(response.why)
+        raise InfrastructureError.from_info(response.error.with_context(node=member.name))
     return response

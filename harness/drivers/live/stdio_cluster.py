@@ -18,7 +18,9 @@ from typing import NamedTuple
 from msgspec import json
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.nemesis import CLIENTS, ClockFault, Cut, Link, Outcome, Shape
@@ -93,9 +95,9 @@ class StdioCluster(Cluster):
         """Return None, because the protocol has no request for a node's state."""
         return None
 
-    async def notes(self) -> Sequence[str]:
+    async def notes(self) -> Sequence[RunNote]:
         """Return a note if link faults had no effect because the nodes never used the links."""
-        return (IDLE,) * self._wires.are_idle
+        return (RunNote(NoteCode.LINKS_UNUSED, IDLE),) * self._wires.are_idle
 
     # --- messages
 
@@ -184,8 +186,9 @@ class StdioCluster(Cluster):
             f"{shortened(line.decode(errors='replace'))!r}. Standard output is for messages, "
             "standard error for everything else"
         )
-        if not member.fail_request(InfrastructureError(text)) and member.name not in self._accused:
-            self.unhealthy.append(text)
+        error = InfrastructureError(text, code=ErrorCode.NODE_PROTOCOL_ERROR, node=member.name)
+        if not member.fail_request(error) and member.name not in self._accused:
+            self.node_failures.append(error.info)
         self._accused.add(member.name)
 
 
@@ -256,10 +259,10 @@ class StdioLauncher:
                 reply: Body = await member.request(send, READY_TIMEOUT_S)
             except TimeoutError:
                 event = f"did not answer {kind} in {READY_TIMEOUT_S:.0f} s"
-                raise InfrastructureError(await member.describe(event)) from None
+                raise await member.error(ErrorCode.NODE_START_TIMEOUT, event) from None
             if reply.get("type") == "error":
-                raise InfrastructureError(
-                    await member.describe(f"answered {kind} with an error: {reply}")
+                raise await member.error(
+                    ErrorCode.NODE_START_FAILED, f"answered {kind} with an error: {reply}"
                 )
 
 

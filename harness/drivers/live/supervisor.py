@@ -12,7 +12,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.hosts.host import GONE, RUNNING, STOPPED, Running
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.faults.injection import Roles
@@ -74,7 +76,7 @@ class Supervisor:
     async def spawn(self, member: Member, launcher: Launcher) -> None:
         """Start a node's process and monitor it, or raise InfrastructureError."""
         if self._closed:
-            raise InfrastructureError("the run is over")
+            raise InfrastructureError("the run is over", code=ErrorCode.RUN_CLOSED)
         if not member.incarnation:
             await launcher.reset(member)
         self.run_in_background(self._monitor(member, await launcher.launch(member), launcher))
@@ -147,7 +149,9 @@ class Supervisor:
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"
-        error = InfrastructureError(await member.describe(f"ended by itself ({status})"))
+        error = await member.error(
+            ErrorCode.NODE_CRASHED, f"ended by itself ({status})", exit_status=code
+        )
         is_accounted_for = member.fail_request(error) or member.out_of_space
         await self._on_exit(member, None if is_accounted_for else error)
 
@@ -167,10 +171,13 @@ class AutoRestarter:
         self._restarts[member.name] += 1
         self._supervisor.run_in_background(self._restart(member, member.incarnation))
 
-    def notes(self) -> list[str]:
+    def notes(self) -> list[RunNote]:
         """Return one note for each node that had to be restarted."""
         return [
-            f"{node} ended by itself and was started again, {several(count, 'time')}"
+            RunNote(
+                NoteCode.NODE_RESTARTED,
+                f"{node} ended by itself and was started again, {several(count, 'time')}",
+            )
             for node, count in self._restarts.items()
         ]
 

@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos, duration, show
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.contracts.nemesis import Cut
 from weaklink.harness.drivers.process_sim.host import EPOCH, Host, Process
@@ -122,7 +123,9 @@ class Scene:
             what = "`until` has not come true"
             if isinstance(until, Program):
                 what = f"{until.name} has not ended"
-            raise InfrastructureError(f"{what} within {show(limit)}")
+            raise InfrastructureError(
+                f"{what} within {show(limit)}", code=ErrorCode.SIMULATION_WAIT_TIMEOUT
+            )
 
     def pause(self, *hosts: str) -> None:
         """Have nothing run on these hosts until `heal`, as if their machines stood still."""
@@ -154,7 +157,7 @@ class Scene:
             ended = "runs" if program.code is None else f"ended with code {program.code}"
             lines.append(f"  {program.name} on {program.host} {ended}:")
             lines += [f"    {line}" for line in program.output.splitlines()[-LAST_LINES:]]
-        return "\n".join([*lines, *self._world.notes])
+        return "\n".join([*lines, *map(str, self._world.notes)])
 
     def close(self) -> None:
         """End every program."""

@@ -15,7 +15,9 @@ from typing import Any
 import msgspec
 
 from weaklink.harness.base.durations import SECOND, US, Nanos, show
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -91,15 +93,18 @@ class WorldDriver:
                 with suppress(OSError):  # a full disk costs no verdict
                     (folder / CHOICES).write_bytes(msgspec.json.encode(world.schedule.made))
                 written = [*run.written(), *apart.collect(folder / ELSEWHERE)]
-        notes = [*ending.notes, *world.notes, *world.schedule.notes(), *filter(None, [apart.lacks])]
+        notes = [*ending.notes, *world.notes, *world.schedule.notes()]
+        if apart.lacks:
+            notes.append(RunNote(NoteCode.NO_FILESYSTEM_ISOLATION, apart.lacks))
         if run.to_debug:
             node, at = run.to_debug
-            notes.append(f"{node} was not stopped: at {show(at)} it was down, or the run was over")
+            message = f"{node} was not stopped: at {show(at)} it was down, or the run was over"
+            notes.append(RunNote(NoteCode.BREAKPOINT_NOT_REACHED, message))
         if apart.has_compiled:
-            notes.append(COMPILED)
+            notes.append(RunNote(NoteCode.PACKAGES_COMPILED, COMPILED))
         if written:
             what = "written outside {data}, where no fault reaches it, and gone in the next run"
-            notes.append(f"{what}: {few(written, NAMED)}")
+            notes.append(RunNote(NoteCode.WRITTEN_OUTSIDE_DATA, f"{what}: {few(written, NAMED)}"))
         figures = {"turns": world.turns, "trace_hash": world.fingerprint()}
         return msgspec.structs.replace(ending, figures={**ending.figures, **figures}, notes=notes)
 
@@ -183,7 +188,12 @@ class _Run:
             raise self._ending
         if self._ending is None:
             what = f"the controller ended with code {self._controller.code}"
-            raise InfrastructureError(f"{what}; its log: {log}")
+            raise InfrastructureError(
+                f"{what}; its log: {log}",
+                code=ErrorCode.CONTROLLER_CRASHED,
+                exit_status=self._controller.code,
+                log_path=log,
+            )
         return self._ending
 
     def written(self) -> Iterator[str]:
@@ -251,7 +261,7 @@ class _Run:
                 host, task.argv, given, folder=task.cwd, log=task.log, name=task.name, kind=kind
             )
         except InfrastructureError as error:
-            return "wrong", str(error)
+            return "error", pickle.dumps(error)
         self._started[process.number] = process
         return process.number
 
@@ -289,7 +299,9 @@ class _Run:
         """Keep what a node syncs, which is about to start."""
         host, data = self._world.hosts[node], Path(folder) / "data"
         if not self._world.floor:  # what C code syncs would be taken for lost
-            return "wrong", f"disks cannot be broken here: {self._world.lacks}"
+            message = f"disks cannot be broken here: {self._world.lacks}"
+            error = InfrastructureError(message, code=ErrorCode.DISK_FAULTS_UNAVAILABLE)
+            return "error", pickle.dumps(error)
         if host.disk is None or not data.exists():
             if host.disk:
                 host.disk.close()

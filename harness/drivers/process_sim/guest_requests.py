@@ -8,7 +8,9 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.drivers.process_sim.host import Process, Surroundings
 from weaklink.harness.drivers.process_sim.network import AT_HOME
 from weaklink.harness.drivers.process_sim.scheduler import Schedule
@@ -25,7 +27,7 @@ class ProcessControl(Surroundings, Protocol):
     """The part of the simulator that guest requests act on."""
 
     schedule: Schedule
-    notes: dict[str, None]
+    notes: dict[RunNote, None]
 
     def fork(self, parent: Process) -> Process: ...
     def kill(self, process: Process) -> None: ...
@@ -69,7 +71,12 @@ class GuestRequests:
         """Raise an error because a child `program`, or else C code, has opened a real socket."""
         if program:
             message = f"{process.name} has started {program}, which opened a socket"
-            raise InfrastructureError(f"{message}: {ONLY_PYTHON}")
+            raise InfrastructureError(
+                f"{message}: {ONLY_PYTHON}",
+                code=ErrorCode.SIMULATION_UNSUPPORTED,
+                node=process.name,
+                program=program,
+            )
         location, imported = process.place(), self._native_libraries.get(process.name, {})
         suspects = [name for name in imported if f"/{name}/" in location] or [*imported]
         alternatives = " or ".join(filter(None, map(imported.get, suspects)))
@@ -77,7 +84,9 @@ class GuestRequests:
         raise InfrastructureError(
             f"{process.name} used a socket in C code{libraries}"
             f"{f' in {location}' if location else ''}, which cannot be simulated. "
-            f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)"
+            f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)",
+            code=ErrorCode.SIMULATION_UNSUPPORTED,
+            node=process.name,
         )
 
     def _choose(self, process: Process, label: str, bound: int) -> int:
@@ -89,7 +98,9 @@ class GuestRequests:
         return self._simulator.schedule.step((process.number, thread), lambda: description)
 
     def _add_note(self, process: Process, text: str) -> None:
-        self._simulator.notes[f"{process.name}: {text}"] = None
+        self._simulator.notes[
+            RunNote(NoteCode.SIMULATED_PROCESS_WARNING, f"{process.name}: {text}")
+        ] = None
 
     def _register_native_library(self, process: Process, library: str, alternative: str) -> None:
         self._native_libraries.setdefault(process.name, {})[library] = alternative

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED
 from weaklink.harness.drivers.live import host_files
@@ -206,7 +207,11 @@ class Process:
             what = f"{self.name} has thought for {PATIENCE:g} s without waiting for anything"
             pidfd_send_signal(self._handle, signal.SIGSYS)  # it says where it is, and ends
             _ends(self._handle, ENDING)
-            raise InfrastructureError(f"{what}, in {self.place() or 'C code'}") from None
+            raise InfrastructureError(
+                f"{what}, in {self.place() or 'C code'}",
+                code=ErrorCode.SIMULATION_STALLED,
+                node=self.name,
+            ) from None
         except ConnectionResetError:
             raise EOFError from None
         said: tuple[str, Nanos | None, list[Item]] = marshal.loads(heard[4:size])

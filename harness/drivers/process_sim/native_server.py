@@ -22,6 +22,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import clocks, faketime
 from weaklink.harness.drivers.live.control_file import mapped
@@ -130,8 +131,8 @@ class Beside(Process):
         try:
             library = built(SOURCE, shared=True)
         except InfrastructureError as error:
-            raise InfrastructureError(
-                f"{self.name} cannot stand beside the simulation: {error}"
+            raise error.with_context(
+                f"{self.name} cannot stand beside the simulation", node=self.name
             ) from None
         self._folder = f"{environment['TMPDIR']}/{self.number}"
         os.makedirs(f"{self._folder}/from")
@@ -230,7 +231,10 @@ class Beside(Process):
                 )
             except OSError as error:
                 raise InfrastructureError(
-                    f"{self.name}: {error.strerror}: {error.filename}"
+                    f"{self.name}: {error.strerror}: {error.filename}",
+                    code=ErrorCode.SPAWN_FAILED,
+                    node=self.name,
+                    errno=error.errno,
                 ) from None
 
     def _take(self, what: str, *rest: Any) -> None:
@@ -357,7 +361,11 @@ class Beside(Process):
             naps += 1
             time.sleep(min(naps * NAP, LONGEST_NAP))
             if time.monotonic() > end:
-                raise InfrastructureError(f"{self.name} has not come to rest in {PATIENCE:g} s")
+                raise InfrastructureError(
+                    f"{self.name} has not come to rest in {PATIENCE:g} s",
+                    code=ErrorCode.SIMULATION_STALLED,
+                    node=self.name,
+                )
         if self.popen.returncode is not None:  # so nobody is left to be woken
             self._rest.pids.clear()
         if self._handle < 0 and 1 in self._rest.pids:

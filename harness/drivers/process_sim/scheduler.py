@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Mapping
 
 from weaklink.harness.base.durations import MS, Nanos, show
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.base.rng import stream
 
 ROUND = 250 * MS
@@ -98,16 +99,17 @@ class Schedule:
             self._told.append(f"at {at} {who()} was held for {show(held)}")
         return held
 
-    def notes(self) -> list[str]:
+    def notes(self) -> list[RunNote]:
         """What a reader of the run should know."""
         if self._given is not None or not self._depth:
-            return self._told
+            return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._told]
         actors, steps = self._most
         odds = actors * steps ** (self._depth - 1)
-        return [
+        message = (
             f"orders were searched to depth {self._depth}: in each of {self._searched} rounds, a "
             f"race of that depth had a chance of at least 1 in {odds:,} to show"
-        ]
+        )
+        return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
 
     def _point(self, level: int) -> int:
         """The actor or step at which one is lowered in this round: any of as many as there have

@@ -18,7 +18,9 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import MS, US, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.native_build import built
 from weaklink.harness.drivers.process_sim import seccomp
 from weaklink.harness.drivers.process_sim.fork_server import INSIDE, VARIABLE
@@ -77,13 +79,13 @@ class World:
         self.calls: dict[str, Callable[..., Any]] = {}
         self.schedule = Schedule(seed, lambda: self.now, depth, choices)
         self.network = Network(self, self.schedule, latency, jitter)
-        self.notes: dict[str, None] = {}
+        self.notes: dict[RunNote, None] = {}
         self.floor = self.lacks = ""
         try:
             self.floor = str(built(LIBC_SHIM, shared=True))
         except InfrastructureError as error:
             self.lacks = str(error)
-            self.notes[f"{PARTLY}: {error}"] = None
+            self.notes[RunNote(NoteCode.PARTIAL_SIMULATION, f"{PARTLY}: {error}")] = None
         compileall.compile_dir(INSIDE, quiet=2)  # Otherwise the first process differs from others.
         self.turns = 0
         self.is_over = False
@@ -106,7 +108,8 @@ class World:
         while not self.is_over:
             if not self._queue:
                 raise InfrastructureError(
-                    "everybody in the simulated world waits for somebody else"
+                    "everybody in the simulated world waits for somebody else",
+                    code=ErrorCode.SIMULATION_DEADLOCK,
                 )
             when, _, callback, args = heapq.heappop(self._queue)
             self.now = max(self.now, when)
@@ -177,7 +180,11 @@ class World:
                 requires a Python program.
         """
         if kind is Process and (flags := ISOLATING_FLAGS.search(" ".join(command))):
-            raise InfrastructureError(f"{name or host} is started with {flags[1]}: {ONLY_PYTHON}")
+            raise InfrastructureError(
+                f"{name or host} is started with {flags[1]}: {ONLY_PYTHON}",
+                code=ErrorCode.SIMULATION_UNSUPPORTED,
+                node=name or host,
+            )
         process = self._create(self.hosts[host], 0, name or host, kind)
         temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
@@ -188,7 +195,10 @@ class World:
         except OSError as error:
             del self.processes[process.number]
             raise InfrastructureError(
-                f"{process.name}: {error.strerror}: {error.filename}"
+                f"{process.name}: {error.strerror}: {error.filename}",
+                code=ErrorCode.SPAWN_FAILED,
+                node=process.name,
+                errno=error.errno,
             ) from None
         self._connecting.append(process)
         self._accept_connections()
@@ -339,5 +349,8 @@ def _not_python_error(process: Process, *, timed_out: bool) -> InfrastructureErr
     else:
         event = f"ended with code {process.code} before any Python began"
     return InfrastructureError(
-        f"{process.name} {event}: {ONLY_PYTHON}; last lines of its log: {process.tail()}"
+        f"{process.name} {event}: {ONLY_PYTHON}",
+        code=ErrorCode.SIMULATION_UNSUPPORTED,
+        node=process.name,
+        log_tail=process.tail(),
     )

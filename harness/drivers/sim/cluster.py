@@ -11,6 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.service_time import Service
@@ -225,7 +226,10 @@ class Disk:
         InfrastructureError where others follow it."""
         place, end = self.damaged, len(self.records) - 1
         if place is not None and place < end:
-            raise InfrastructureError(f"record {place + 1} is damaged, and {end - place} follow it")
+            raise InfrastructureError(
+                f"record {place + 1} is damaged, and {end - place} follow it",
+                code=ErrorCode.WAL_DAMAGED,
+            )
         if place is not None:
             del self.records[place:]
             self.damaged = None

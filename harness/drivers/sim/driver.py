@@ -8,8 +8,9 @@ from contextlib import contextmanager, suppress
 from traceback import format_exception, walk_tb
 from typing import Any
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.errors import InvariantViolated
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import (
     Command,
@@ -133,15 +134,13 @@ class SimRun:
             self.check()
             self._final_dumps = self._final_dumps or cluster.dumps()
         except InvariantViolated as error:
-            violation = self._describe_stop(error)
+            violation = error.info.with_context(time_ns=self.time())
         except (Exception, SystemExit) as error:
             name = self._find_crashed_node(error)
             if name is None:
                 error.add_note(f"simulated time {self.time()} ns, seed {self._setup.seed!r}")
                 raise
-            violation = self._describe_stop(
-                f"{name} ended by itself with {_describe_exception(error)}"
-            )
+            violation = _describe_crash(name, error).with_context(time_ns=self.time())
             self.journal.record(name, "ends:\n" + "".join(format_exception(error)), {})
             cluster.nodes[name].stop()
         if violation:
@@ -170,9 +169,6 @@ class SimRun:
             }
         )
 
-    def _describe_stop(self, cause: object) -> str:
-        return f"{cause}; the run was stopped there, at {self.time() / SECOND:.3f} s"
-
     def _find_crashed_node(self, error: BaseException) -> NodeId | None:
         """Return the node whose state machine raised `error`, or None if no node's did."""
         for frame, _ in walk_tb(error.__traceback__):
@@ -194,7 +190,10 @@ class SimRun:
             if sim.now != last_advance[0]:
                 last_advance = (sim.now, sim.events)
             elif sim.events - last_advance[1] > _LIVELOCK_EVENTS:
-                raise InvariantViolated(f"time stands still: again and again {sim.upcoming()}")
+                raise InvariantViolated(
+                    f"time stands still: again and again {sim.upcoming()}",
+                    code=ErrorCode.TIMER_LIVELOCK,
+                )
             if sim.events >= check_at:
                 self.check()
                 check_at = sim.events + check_interval
@@ -292,8 +291,12 @@ class SimRun:
         return outcome
 
 
-def _describe_exception(error: BaseException) -> str:
-    """Format an exception as, for example, `KeyError in log.Log.cut, line 48: 7`."""
+def _describe_crash(node: NodeId, error: BaseException) -> ErrorInfo:
+    """Describe an exception that a node's state machine raised."""
     *_, (frame, line) = walk_tb(error.__traceback__)
-    location = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}, line {line}"
-    return ": ".join((f"{type(error).__name__} in {location}", *str(error).splitlines()[:1]))
+    name = type(error).__name__
+    function = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
+    output = "".join(str(error).splitlines()[:1])
+    message = f"{node} ended by itself with {name} in {function}, line {line}"
+    fields = ErrorFields(node=node, exception=name, function=function, output=output)
+    return ErrorInfo(ErrorCode.NODE_CRASHED, f"{message}: {output}" if output else message, fields)

@@ -83,7 +83,7 @@ def retrace(
     if first.violation and not violation:
         return None
     if violation and traced:
-        chosen = to_invariant(traced, tracer.suspect, violation)
+        chosen = to_invariant(traced, tracer.suspect, violation.message)
         for step in traced:  # it may have ended sooner, since it was checked more often
             step.is_late |= step.time > traced[-1].time - FLIGHT
     else:

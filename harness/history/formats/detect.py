@@ -21,6 +21,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import HistoryError, UserError, nearest, shortened
 from weaklink.harness.history.formats.column_mapping import Names
 from weaklink.harness.history.formats.edn import Keyword, Reader, loads
@@ -97,21 +98,25 @@ def load_file(
     """
     path = Path(path)
     if path.is_char_device():  # some never end
-        raise UserError(f"{path}: is a device, not a history")
+        raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise UserError(f"{path}: {error.strerror or error}") from error
+        raise UserError(
+            f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
+        ) from error
     if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # as Excel and PowerShell write
         with suppress(UnicodeError):
             data = data.decode("utf-16").encode()
     data = data.removeprefix(BOM_UTF8)
     if not data or data.isspace():
-        raise HistoryError(f"{path}:1: the file is empty")
+        raise HistoryError(f"{path}:1: the file is empty", path=str(path), line=1)
     if format is None:
         format = detect(data, str(path))
     if format not in FORMATS:
-        raise UserError(f"unknown format {format!r}: {nearest(format, FORMATS)}")
+        raise UserError(
+            f"unknown format {format!r}: {nearest(format, FORMATS)}", code=ErrorCode.INVALID_HISTORY
+        )
     if format in ("csv", "spans"):
         read = read_csv if format == "csv" else read_spans
         names = columns if isinstance(columns, Names) else Names(columns or "")
@@ -121,7 +126,10 @@ def load_file(
         history.values = "text" if "values" in names.given else "cells"
         return history
     if columns:
-        raise UserError(f"{path}: --columns is for CSV and spans, and this file is neither")
+        raise UserError(
+            f"{path}: --columns is for CSV and spans, and this file is neither",
+            code=ErrorCode.INVALID_HISTORY,
+        )
     if format == "log":
         return read_log(_text(data, str(path)), str(path), split_key)
     rows: Iterable[Row]
@@ -173,9 +181,11 @@ def detect(data: bytes, source: str) -> str:
             return "log"
         raise HistoryError(
             f"{source}:{number}: not a history: neither JSON, EDN, CSV nor lines of jepsen.log: "
-            f"{line[:60].decode(errors='replace')!r}"
+            f"{line[:60].decode(errors='replace')!r}",
+            path=source,
+            line=number,
         )
-    raise HistoryError(f"{source}:1: nothing but blank lines and comments")
+    raise HistoryError(f"{source}:1: nothing but blank lines and comments", path=source, line=1)
 
 
 def _text(data: bytes, source: str) -> str:
@@ -184,10 +194,12 @@ def _text(data: bytes, source: str) -> str:
         text = data.decode("utf-8")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        raise HistoryError(f"{source}:{line}: not text: {data[error.start]:#04x}") from None
+        raise HistoryError(
+            f"{source}:{line}: not text: {data[error.start]:#04x}", path=source, line=line
+        ) from None
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
-        raise HistoryError(f"{source}:{line}: not text: a zero byte")
+        raise HistoryError(f"{source}:{line}: not text: a zero byte", path=source, line=line)
     return text
 
 
@@ -248,7 +260,7 @@ def _broken(error: Exception, data: bytes, source: str) -> HistoryError:
     byte = re.search(r"byte (\d+)", str(error))
     line = data.count(b"\n", 0, int(byte[1]) if byte else len(data)) + 1
     what = "the file is cut short" if "truncated" in str(error) else str(error)
-    return HistoryError(f"{source}:{line}: {what}")
+    return HistoryError(f"{source}:{line}: {what}", path=source, line=line)
 
 
 def _loose(text: bytes, place: str, *, is_cut: bool) -> dict[str, Any]:
@@ -296,7 +308,11 @@ def _edn_rows(text: str, source: str) -> Iterator[Row]:
     reader = Reader(text, source)
     for at, form in reader.members():
         if not isinstance(form, dict):
-            raise HistoryError(f"{source}:{reader.line(at)}: not a map: {str(form)[:60]!r}")
+            raise HistoryError(
+                f"{source}:{reader.line(at)}: not a map: {str(form)[:60]!r}",
+                path=source,
+                line=reader.line(at),
+            )
         yield reader.line(at), form
 
 
@@ -304,7 +320,7 @@ def _history(rows: list[Row], source: str, split_key: bool, *, keyed: bool = Fal
     """Ops of rows, numbered as they stand; `keyed` if values hold their keys, too. Raises
     HistoryError for what is no op."""
     if not rows:
-        raise HistoryError(f"{source}:1: no operation in this file")
+        raise HistoryError(f"{source}:1: no operation in this file", path=source, line=1)
     rows, taken = supplied(rows)
     lines = [number for number, _ in rows]
     processes = (row.get("process") for _, row in rows)
@@ -373,7 +389,9 @@ def _ask_for_values(history: History, rows: Iterable[Row], source: str) -> None:
     number, first = clients[0]
     unknown = [repr(str(name)) for name in first if name not in Op.__struct_fields__]
     hint = f"; unknown fields here: {', '.join(unknown)}" if unknown else ", not even null"
-    raise HistoryError(f"{source}:{number}: no operation has the field 'value'{hint}")
+    raise HistoryError(
+        f"{source}:{number}: no operation has the field 'value'{hint}", path=source, line=number
+    )
 
 
 def _hold_their_keys(rows: list[Row]) -> bool:
@@ -429,7 +447,9 @@ def read_log(text: str, source: str, split_key: bool) -> History:
         if match is None:
             if not others.take(line, number, len(lines)):
                 shown = line.rstrip("\r")[:80]
-                raise HistoryError(f"{source}:{number}: not a whole log line: {shown!r}")
+                raise HistoryError(
+                    f"{source}:{number}: not a whole log line: {shown!r}", path=source, line=number
+                )
             continue
         process, *words = match.groups()
         op, i = _parse_op(*words, split_key), len(ops)
@@ -441,7 +461,7 @@ def read_log(text: str, source: str, split_key: bool) -> History:
             ops.append(meant(op_of(row, i, i, place), row, place, split_key=split_key))
         lines.append(number)
     if not lines:
-        raise HistoryError(f"{source}:1: no operation in this log")
+        raise HistoryError(f"{source}:1: no operation in this log", path=source, line=1)
     return _of_ops(ops, source, lines, timed=False)
 
 

@@ -233,7 +233,9 @@ class Reader:
         return repr(self._text[at : at + 60].split("\n")[0])
 
     def _error(self, at: int, what: str) -> HistoryError:
-        return HistoryError(f"{self._source}:{self.line(at)}: {what}")
+        return HistoryError(
+            f"{self._source}:{self.line(at)}: {what}", path=self._source, line=self.line(at)
+        )
 
 
 def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:

@@ -20,6 +20,7 @@ from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 import msgspec
 from msgspec import Meta, Raw, Struct, field
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, OK, UNREADABLE
@@ -316,7 +317,9 @@ def _decoded(decoder: msgspec.json.Decoder[T], text: bytes | Raw, of: _Objects, 
         return decoder.decode(text)
     except UNREADABLE as error:
         place = of.place(number)
-        raise UserError(f"{place.file}:{place.line}: {error}") from None
+        raise UserError(
+            f"{place.file}:{place.line}: {error}", code=ErrorCode.INVALID_HISTORY
+        ) from None
 
 
 def _files(folder: Path, name: str) -> list[Path]:
@@ -336,7 +339,7 @@ class _Files:
         for file, path in enumerate(self._paths):
             self._firsts.append(len(self._begins))
             if not path.is_file():  # a pipe would make us wait
-                raise UserError(f"{path}: not a file")
+                raise UserError(f"{path}: not a file", code=ErrorCode.INVALID_HISTORY)
             begins: list[int] = []
             size, last = 0, b"\n"
             for block in self._blocks(file):
@@ -355,7 +358,10 @@ class _Files:
         file, begin = bisect_right(self._firsts, number) - 1, self._begins[number]
         size = self._ends[number] - begin
         if size > LARGEST:
-            raise UserError(f"{self._paths[file]}: an object is over {LARGEST >> 20:,} MB long")
+            raise UserError(
+                f"{self._paths[file]}: an object is over {LARGEST >> 20:,} MB long",
+                code=ErrorCode.INVALID_HISTORY,
+            )
         at, ahead = self._ahead.get(file, (0, b""))
         if not at <= begin <= at + len(ahead) - size:
             if size > _AHEAD:
@@ -388,7 +394,9 @@ class _Files:
                 self._open[file] = os.open(self._paths[file], os.O_RDONLY)
             return os.pread(self._open[file], size, begin)
         except OSError as error:
-            raise UserError(f"{self._paths[file]}: {error.strerror or error}") from None
+            raise UserError(
+                f"{self._paths[file]}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
+            ) from None
 
 
 class _Calls:

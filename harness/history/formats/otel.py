@@ -33,7 +33,9 @@ def read_spans(text: str, source: str) -> Table:
             spans = [_printed(document)] if "context" in document else list(_spans(document))
         except (AttributeError, LookupError, TypeError, ValueError, RecursionError) as error:
             why = f"no {error}" if isinstance(error, KeyError) else error
-            raise HistoryError(f"{source}:{line}: these are no spans: {why}") from None
+            raise HistoryError(
+                f"{source}:{line}: these are no spans: {why}", path=source, line=line
+            ) from None
         starts, at = _SPAN.finditer(raw), 0
         for cells in spans:
             if start := next(starts, None):
@@ -59,7 +61,9 @@ def _documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
             document, end = decode(text, begin)
         except (ValueError, RecursionError) as error:
             line, why = getattr(error, "lineno", line), getattr(error, "msg", error)
-            raise HistoryError(f"{source}:{line}: not JSON, or cut short: {why}") from None
+            raise HistoryError(
+                f"{source}:{line}: not JSON, or cut short: {why}", path=source, line=line
+            ) from None
         yield line, text[begin:end], document
 
 

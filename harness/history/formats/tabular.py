@@ -111,7 +111,7 @@ def read_csv(text: str, source: str) -> Table:
                 records.append(Record(line, f"{source}:{line}", named, texts))
             line = reader.line_num + 1
     except csv.Error as error:
-        raise HistoryError(f"{source}:{line}: {error}") from None
+        raise HistoryError(f"{source}:{line}: {error}", path=source, line=line) from None
     return Table(source, records)
 
 
@@ -119,7 +119,9 @@ def rows_of(table: Table, names: Names) -> tuple[list[Row], list[str]]:
     """The calls and answers in a table in the order of their times, and what was assumed. Raises
     HistoryError."""
     if not table.records:
-        raise HistoryError(f"{table.source}:1: no operation in this file")
+        raise HistoryError(
+            f"{table.source}:1: no operation in this file", path=table.source, line=1
+        )
     reader = _Reader(table, names)
     return reader.rows(), reader.notes
 
@@ -155,7 +157,11 @@ class _Reader:
         rows = read((records[i], processes[i], times[i]) for i in order)
         self._ask_for_values(rows)
         if not are_events and rows[2:] and len({row["time"] for _, row in rows}) == 1:
-            raise HistoryError(f"{self.table.source}:1: all operations have the same time")
+            raise HistoryError(
+                f"{self.table.source}:1: all operations have the same time",
+                path=self.table.source,
+                line=1,
+            )
         if unknown := sum(row["type"] == INFO for _, row in rows):
             self.notes.append(f"operations that may or may not have taken effect: {unknown:,}")
         return rows if are_events else sorted(rows, key=lambda row: row[1]["time"])
@@ -256,7 +262,11 @@ class _Reader:
 
     def _error(self, what: str) -> HistoryError:
         kind = "attributes" if self.table.of_spans else "columns"
-        return HistoryError(f"{self.table.source}:1: {what}. The {kind}: {', '.join(self.all)}")
+        return HistoryError(
+            f"{self.table.source}:1: {what}. The {kind}: {', '.join(self.all)}",
+            path=self.table.source,
+            line=1,
+        )
 
     def _ask_for_values(self, rows: Sequence[Row]) -> None:
         """Raises HistoryError where what was written or read may be in an unused column."""

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import httpx
 from msgspec import UNSET, Struct, UnsetType
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -238,7 +239,9 @@ def _read(call: Http, way: str, words: Mapping[str, Any], answer: httpx.Response
             return None
         said = shortened(answer.text, 200)
         what = f"{answer.request.method} {answer.request.url.path}: {said!r}"
-        raise InfrastructureError(f"there is no {way!r} in the answer to {what}") from None
+        raise InfrastructureError(
+            f"there is no {way!r} in the answer to {what}", code=ErrorCode.INVALID_RESPONSE
+        ) from None
 
 
 def _is_missing(call: Http, answer: httpx.Response) -> bool:

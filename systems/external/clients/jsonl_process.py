@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.drivers.live.hosts.probe import for_command
@@ -109,9 +110,14 @@ class LinesClient:
             try:
                 answer = msgspec.json.decode(line, type=_Line)
             except msgspec.MsgspecError as error:
-                raise InfrastructureError(f"the client printed {_shown(line)}: {error}") from None
+                raise InfrastructureError(
+                    f"the client printed {_shown(line)}: {error}", code=ErrorCode.INVALID_RESPONSE
+                ) from None
             if answer.id > self._count or answer.type not in ("ok", "fail", "info"):
-                raise InfrastructureError(f"the client printed {_shown(line)}, which is no answer")
+                raise InfrastructureError(
+                    f"the client printed {_shown(line)}, which is no answer",
+                    code=ErrorCode.INVALID_RESPONSE,
+                )
             if answer.id == self._count:
                 return answer
 
@@ -179,7 +185,11 @@ async def _begun(command: list[str]) -> _Program:
             while _unread(theirs):
                 if process.returncode is not None:
                     what = f"ended with code {process.returncode} before it read anything"
-                    raise InfrastructureError(f"the client {command[0]} {what}")
+                    raise InfrastructureError(
+                        f"the client {command[0]} {what}",
+                        code=ErrorCode.CLIENT_START_FAILED,
+                        program=command[0],
+                    )
                 await asyncio.sleep(LOOK_EVERY)
         file, ours = os.fdopen(ours, "wb", 0), -1
         loop = asyncio.get_running_loop()
@@ -192,7 +202,11 @@ async def _begun(command: list[str]) -> _Program:
             await process.wait()
         if isinstance(error, TimeoutError):
             what = f"the client {command[0]} did not read its standard input"
-            raise InfrastructureError(f"{what} in {BEGIN_LIMIT:g} s") from None
+            raise InfrastructureError(
+                f"{what} in {BEGIN_LIMIT:g} s",
+                code=ErrorCode.CLIENT_START_FAILED,
+                program=command[0],
+            ) from None
         raise
     finally:
         os.close(theirs)

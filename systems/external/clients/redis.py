@@ -7,6 +7,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, error_text
 from weaklink.harness.history.node_state import NodeId
@@ -122,13 +123,19 @@ class _Connection:
         if kind == b"*":
             parts = [await self._read() for _ in range(int(rest))]
             if wrong := next((part for part in parts if isinstance(part, Refused)), None):
-                raise InfrastructureError(f"a part of the answer is an error: {wrong.args[1]}")
+                raise InfrastructureError(
+                    f"a part of the answer is an error: {wrong.args[1]}",
+                    code=ErrorCode.INVALID_RESPONSE,
+                )
             return parts if int(rest) >= 0 else None
         if kind == b":":
             return int(rest)
         if kind == b"+":
             return rest.decode(errors="replace")
-        raise InfrastructureError(f"{shortened(repr(line), 100)} is no answer of Redis' protocol")
+        raise InfrastructureError(
+            f"{shortened(repr(line), 100)} is no answer of Redis' protocol",
+            code=ErrorCode.INVALID_RESPONSE,
+        )
 
     def close(self) -> None:
         self._writer.close()

@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op
@@ -118,7 +119,9 @@ class BySql:
         try:
             (await self._session(place)).close()
         except sql.Failed as failed:
-            raise InfrastructureError(f"no login: {failed}") from failed
+            raise InfrastructureError(
+                f"no login: {failed}", code=ErrorCode.CLIENT_LOGIN_FAILED, output=str(failed)
+            ) from failed
 
     async def prepare(self, place: NodeAddress) -> None:
         """Run what is left of `setup`. Raises InfrastructureError."""
@@ -127,7 +130,11 @@ class BySql:
                 with closing(await self._session(place)) as session:
                     await session.run(self._setup[0].replace("%", "%%"))
             except sql.Failed as failed:
-                raise InfrastructureError(f"{failed}: {self._setup[0]}") from failed
+                raise InfrastructureError(
+                    f"{failed}: {self._setup[0]}",
+                    code=ErrorCode.SETUP_REQUEST_FAILED,
+                    output=str(failed),
+                ) from failed
             self._setup = self._setup[1:]
 
     async def open(self, place: NodeAddress) -> ExternalClient:

@@ -15,6 +15,8 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, describe_exception
 from weaklink.harness.cli.commands import fuzz
 from weaklink.harness.cli.execution import attempt, broken
 from weaklink.harness.cli.main import main
@@ -187,19 +189,29 @@ system:
 workload: register
 nodes: 1
 """
-REFUSED = "node n1 ended before it was ready; last lines of {}: \n  no batch below 100"
+REFUSED = ErrorInfo(ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  no batch below 100"})
 
 
 @pytest.mark.parametrize(
-    ("why", "ops", "code", "said"),
+    ("error", "ops", "code", "said"),
     [
-        (REFUSED, 0, 0, "runs: nodes: node n1 ended before it was ready: no batch below 100 (dr"),
-        ("no 'read' has ever worked; all 9 failed", 9, 0, "has ever worked (drawn: --batch "),
-        ("KeyError: 3", 9, 255, "note: drawn for this run: --batch "),
+        (REFUSED, 0, 0, "runs: nodes: no start: no batch below 100 (dr"),
+        (
+            ErrorInfo(ErrorCode.OPERATION_NEVER_SUCCEEDED, "no reads"),
+            9,
+            0,
+            "no reads (drawn: --batch ",
+        ),
+        (describe_exception(KeyError(3)), 9, 255, "note: drawn for this run: --batch "),
     ],
 )
 def test_a_program_that_refuses_what_was_drawn_has_not_failed(
-    why: str, ops: int, code: int, said: str, monkeypatch: pytest.MonkeyPatch, capsys: Output
+    error: ErrorInfo,
+    ops: int,
+    code: int,
+    said: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: Output,
 ) -> None:
     good = attempt(
         load_plan(Path("good.yaml"), ["time_limit=1s"]), RunOptions(results=Path("r"), command="")
@@ -207,7 +219,9 @@ def test_a_program_that_refuses_what_was_drawn_has_not_failed(
 
     def do(results: Path, retention: Retention, piece: fuzz.Run) -> RunResult:
         now, plan = datetime.now().astimezone(), piece.plan
-        broke = broken(plan, now, None, piece.command, why.format(f"{plan.seed}/node.log"))
+        broke = broken(
+            plan, now, None, piece.command, error.with_context(log_path=f"{plan.seed}/node.log")
+        )
         return replace(broke, ops=ops) if plan.tune else replace(good, folder=None)
 
     monkeypatch.setattr(fuzz, "_do", do)

@@ -6,7 +6,6 @@ import contextlib
 import io
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -340,8 +339,9 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
     assert main(["run", "bad", "toy", "--json"]) == 255
     bad, good = objects(capsys)
     assert (bad["exit"], bad["results"], good["exit"]) == (255, {}, 0)
-    said = r"RuntimeError: no such luck \(.*/luckless.py:\d+\) \(all of it: results/bad/"
-    assert re.match(said, bad["error"])
+    assert bad["error"]["code"] == "user-code-error"
+    assert bad["error"]["fields"]["exception"] == "RuntimeError"
+    assert json.loads(Path(bad["folder"], "results.json").read_text())["error"] == bad["error"]
     log = Path(bad["folder"]) / "weaklink.log"
     assert "Traceback" in log.read_text()
     assert 'raise RuntimeError("no such luck")' in log.read_text()

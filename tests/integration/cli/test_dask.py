@@ -128,10 +128,10 @@ def test_each_piece_comes_back_with_what_came_of_it_and_its_files(dask: Cluster,
     )
     done = list(came)
     assert sorted((place, word) for place, word, _ in done) == list(enumerate(words))
-    assert {word: str(answer) for _, word, answer in done} == {
+    assert {word: getattr(answer, "code", answer) for _, word, answer in done} == {
         **{"a": "A", "b": "B", "c": "C"},
-        "dies": "its process ended (-9)",
-        "hangs": "its process gave no sign of life",
+        "dies": "worker-crashed",
+        "hangs": "worker-timeout",
     }
     assert {path.name for path in Path("made").iterdir()} == {"a", "b", "c"}
     assert "/weaklink/run-" in Path("made/a").read_text()  # the code that was sent

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_UNKNOWN
 from weaklink.harness.cli.commands import init
@@ -19,7 +20,9 @@ def test_nodes_that_need_n1_are_started_after_it(
 ) -> None:
     def started(options: Mapping[str, Any], nodes: int) -> init.Seen:
         if options.get("first") != "n1":
-            raise InfrastructureError("node n3 ended before it was ready")
+            raise InfrastructureError(
+                "node n3 ended before it was ready", code=ErrorCode.NODE_START_FAILED
+            )
         return init.Seen(options)
 
     monkeypatch.chdir(tmp_path)

@@ -16,12 +16,14 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.progress import counted
 from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.contracts.driver import Ending
 from weaklink.harness.report.html.anomaly_index import DRAWN
-from weaklink.harness.runner.run import was_full
+from weaklink.harness.runner.run import disk_full_error
 from weaklink.harness.store.run_directory import LARGEST, RESULTS, RunFolder
 
 Output = pytest.CaptureFixture[str]
@@ -217,15 +219,18 @@ def test_a_run_whose_disk_is_full_is_judged_by_what_it_saw(
     assert "this run has not ended: what it recorded until " in capsys.readouterr().out
 
 
-def test_no_node_is_blamed_where_the_disk_was_full(folder: Path) -> None:
+def test_no_node_is_blamed_where_the_disk_disk_full_error(folder: Path) -> None:
     kept = RunFolder(folder)
-    well, ill = Ending({}), Ending({}, unhealthy=("n1 ended by itself",))
-    assert not was_full(kept, ill)
+    well, ill = (
+        Ending({}),
+        Ending({}, node_failures=(ErrorInfo(ErrorCode.NODE_CRASHED, "n1 crashed"),)),
+    )
+    assert not disk_full_error(kept, ill)
     kept.unkept["history.edn"] = "No space left on device"  # written when all is over
-    assert not was_full(kept, well)
-    assert was_full(kept, ill).endswith("while the run went on: No space left on device")
+    assert not disk_full_error(kept, well)
+    assert disk_full_error(kept, ill).code == ErrorCode.DISK_FULL
     kept.unkept["history.jsonl"] = "No space left on device"
-    assert was_full(kept, well)
+    assert disk_full_error(kept, well)
 
 
 def test_a_report_is_new_files_in_place_of_the_old(folder: Path) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.contracts.nemesis import Kill, Pause, Resume, Start, Wipe
 from weaklink.harness.drivers.live.cluster import Cluster
@@ -144,7 +145,7 @@ def test_node_starts_again_though_others_have_taken_its_ports(
 
     told = tell(LiveDriver(), story, folder=tmp_path, options={"base_port": ports[0]})
     assert came[0].done and came[1].type == "ok"
-    assert not told.ending.unhealthy and not told.ending.hindered
+    assert not told.ending.node_failures and not told.ending.infrastructure_errors
 
 
 def test_node_that_must_have_a_port_that_others_took_is_not_blamed(
@@ -158,15 +159,16 @@ def test_node_that_must_have_a_port_that_others_took_is_not_blamed(
         came.append((yield from taken_while_down(fixed)))
 
     told = tell(LiveDriver(), story, folder=tmp_path)
-    assert not came[0].done and not told.ending.unhealthy
-    assert told.ending.hindered == (f"port {ports[0]} is in use: node n2 asked for it",)
+    assert not came[0].done and not told.ending.node_failures
+    (error,) = told.ending.infrastructure_errors
+    assert (error.code, error.fields) == (ErrorCode.PORT_IN_USE, {"node": "n2", "port": ports[0]})
 
 
 def test_no_node_is_blamed_for_a_fault_that_we_cannot_carry_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(self: Cluster, node: str) -> Any:
-        raise InfrastructureError("no such device")
+        raise InfrastructureError("no such device", code=ErrorCode.COMMAND_FAILED)
 
     monkeypatch.setattr(Cluster, "pause", fail)
 
@@ -174,8 +176,8 @@ def test_no_node_is_blamed_for_a_fault_that_we_cannot_carry_out(
         yield Act((Pause("n2"),))
 
     ending = tell(LiveDriver(), story, folder=tmp_path).ending
-    assert not ending.unhealthy
-    assert ending.hindered == ("a fault could not be carried out: no such device",)
+    assert not ending.node_failures
+    assert [error.code for error in ending.infrastructure_errors] == [ErrorCode.COMMAND_FAILED]
 
 
 @pytest.mark.parametrize("word", ["7000", 70_000, -1, True, 65_522])
@@ -199,8 +201,12 @@ def test_node_that_ends_by_itself_is_unhealthy_and_the_run_goes_on(tmp_path: Pat
 
     told = tell(LiveDriver(), story, folder=tmp_path)
     assert seen == [{"n1", "n3"}, "ok", [7]]
-    assert len(told.ending.unhealthy) == 1
-    assert told.ending.unhealthy[0].startswith("node n2 ended by itself (signal 11); last lines")
+    (error,) = told.ending.node_failures
+    assert (error.code, error.fields["node"], error.fields["exit_status"]) == (
+        ErrorCode.NODE_CRASHED,
+        "n2",
+        -11,
+    )
 
 
 def test_messages_to_a_paused_node_beyond_what_buffers_hold_are_dropped_and_counted(
@@ -239,6 +245,6 @@ def test_torn_record_is_dropped_and_a_damaged_one_refused_with_its_place(tmp_pat
         assert (yield Do("list", node="n1")).value == [1, 2, 3, "after"]
 
     ending = tell(LiveDriver(), story, folder=tmp_path).ending
-    assert any("the record at byte 0 is damaged" in said for said in ending.unhealthy)
+    assert any(error.code == ErrorCode.WAL_DAMAGED for error in ending.node_failures)
     assert "damaged" in (tmp_path / "n2/node.log").read_text()
     assert "dropped a torn record of 18 bytes" in (tmp_path / "n1/node.log").read_text()

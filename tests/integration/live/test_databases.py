@@ -16,6 +16,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import (
@@ -153,7 +154,7 @@ def test_convergence_is_left_out_where_no_node_can_say_what_it_holds(
     plan = changed(tiny, nemesis=(), time_limit=SECOND)
     came = run(plan, tmp_path)
     assert "convergence" not in came.results
-    assert any("says what it holds" in note for note in came.notes)
+    assert any(note.code == NoteCode.CONVERGENCE_NOT_CHECKED for note in came.notes)
 
 
 @pytest.mark.live

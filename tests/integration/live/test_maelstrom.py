@@ -18,8 +18,9 @@ from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.contracts.nemesis import Cut
-from weaklink.harness.drivers.live.stdio_cluster import IDLE, Parcel, Wires
+from weaklink.harness.drivers.live.stdio_cluster import Parcel, Wires
 from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.store.run_result import RunResult
 
@@ -116,7 +117,7 @@ def test_partition_of_nodes_that_never_talk_is_no_fault_of_theirs_and_said(tmp_p
         path = PROGRAMS / f"{program}.py"
         outcome = run(tmp_path, path, workload=workload, nodes=3, nemesis=(CUT,))
         assert not wrong(outcome)
-        assert (IDLE in outcome.notes) is is_idle
+        assert any(note.code == NoteCode.LINKS_UNUSED for note in outcome.notes) is is_idle
         figures = outcome.results["faults"].data["partition"]
         assert ("unused" in figures, "dropped" in figures) == (is_idle, not is_idle)
 

@@ -347,4 +347,4 @@ def test_two_runs_live_side_by_side(tmp_path: Path) -> None:
 
     with ThreadPoolExecutor(2) as pool:
         runs = [pool.submit(told, story, tmp_path / name) for name in ("a", "b")]
-        assert all(run.result().ending.unhealthy == () for run in runs)
+        assert all(run.result().ending.node_failures == () for run in runs)

@@ -28,7 +28,7 @@ PATIENT = {"timeout": "5s"}
 
 def told(story: Callable[[], Telling], folder: Path) -> None:
     over = Over("namespaces", {"fabric": "nft"})
-    assert tell(over, story, folder=folder, system_options=PATIENT).ending.unhealthy == ()
+    assert tell(over, story, folder=folder, system_options=PATIENT).ending.node_failures == ()
 
 
 def test_delays_of_a_link_add_up_and_end_one_by_one(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ import pytest
 from tests.support.live.leaked_processes import processes
 from tests.support.live.slow_machine import observed
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.connections import Codec
 from weaklink.harness.drivers.live.network.proxy_fabric import Proxied
@@ -81,7 +82,7 @@ def test_port_scan_web_requests_and_forged_frames_change_no_verdict_and_are_coun
         came.results, "valid"
     )
     refused = came.figures["connections_refused"]
-    assert refused > 9 and f"{refused} connections from others were refused" in came.notes
+    assert refused > 9 and any(note.code == NoteCode.CONNECTIONS_REFUSED for note in came.notes)
 
 
 @pytest.mark.real

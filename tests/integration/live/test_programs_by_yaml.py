@@ -18,6 +18,7 @@ import weaklink
 from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Cut, Kill, Mend, Start
@@ -307,7 +308,7 @@ def test_node_that_waits_for_others_to_start_again_holds_up_no_other_fault(tmp_p
     ending = tell(
         LiveDriver(), story, system="program", system_options=WAITING, folder=tmp_path
     ).ending
-    assert (ending.unhealthy, ending.hindered) == ((), ())
+    assert (ending.node_failures, ending.infrastructure_errors) == ((), ())
 
 
 def test_run_whose_nodes_share_this_machine_s_network_says_so(
@@ -320,10 +321,7 @@ def test_run_whose_nodes_share_this_machine_s_network_says_so(
 
     options = {"system": "program", "system_options": WAITING, "folder": tmp_path}
     (note,) = tell(LiveDriver(), story, **options).ending.notes
-    assert note == (
-        "nodes have no networks of their own: the kernel says no. Relays cut links instead, which "
-        "programs bypass if they learn each other's real addresses"
-    )
+    assert note.code == NoteCode.NO_NETWORK_ISOLATION and "the kernel says no" in note.message
 
 
 JOINS = """

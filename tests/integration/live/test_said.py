@@ -71,7 +71,7 @@ def test_a_second_leader_counts_unless_it_is_one_for_a_single_answer(
     run = run_plan(plan)  # and keeps no folder
     verdicts = [run.results[name].verdict for name in ("roles", "logs", "assertions")]
     assert verdicts == [verdict, "valid", "valid"]
-    assert not any("assertions-" in note for note in run.notes)
+    assert not any("assertions-" in note.message for note in run.notes)
     assert run.reached == {
         "pigs fly": "never true",
         "a node restarts": "seen",

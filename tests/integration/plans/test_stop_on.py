@@ -9,6 +9,7 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
@@ -31,7 +32,7 @@ def stopped(tmp_path: Path, driver: str = "sim") -> Path:
     assert outcome.results["linearizable"].verdict == "invalid"
     assert "convergence" not in outcome.results
     assert outcome.stopped is not None
-    assert outcome.notes == (f"stopped by stop_on: {outcome.stopped}",)
+    assert [note.code for note in outcome.notes] == [NoteCode.STOPPED_EARLY]
     return outcome.folder
 
 

@@ -12,6 +12,7 @@ import yaml
 
 from weaklink.harness.base.durations import MS, SECOND, duration
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.fuzz import drawn
 from weaklink.harness.mutation import LIES
 from weaklink.harness.mutation.client import Lie
@@ -160,13 +161,15 @@ sqlite3.connect("db").execute("create table t (x)")
 open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"])
 """
     came = run(store(writes, time_limit="100ms"))
-    if why := [note for note in came.notes if "stays after the run" in note]:
+    if why := [
+        note.message for note in came.notes if note.code == NoteCode.NO_FILESYSTEM_ISOLATION
+    ]:
         pytest.skip(why[0])
     assert sorted(os.listdir()) == ["gone", "old", "plan.yaml", "results", "store.py"]
     assert (Path("old").read_text(), log(came)) == ("old", "old, new")
     assert Path(f"{came.folder}/elsewhere/{tmp_path}/old").read_text() == "old, new"
     named = f"n1/mine, ~/.mine of n1, {tmp_path}/db, {tmp_path}/gone, {tmp_path}/old"
-    assert any(note.endswith(f"gone in the next run: {named}") for note in came.notes)
+    assert any(note.message.endswith(f"gone in the next run: {named}") for note in came.notes)
 
 
 def test_a_package_is_compiled_once_and_the_run_says_so(tmp_path: Path) -> None:
@@ -175,7 +178,9 @@ def test_a_package_is_compiled_once_and_the_run_says_so(tmp_path: Path) -> None:
     imports = f"sys.path.append({str(tmp_path / 'site-packages')!r}); import library"
     came = run(store(imports, time_limit="100ms"))
     assert list(Path("site-packages").glob("__pycache__/library.*.pyc"))
-    assert any("had to compile" in note or "stays after the run" in note for note in came.notes)
+    assert {NoteCode.PACKAGES_COMPILED, NoteCode.NO_FILESYSTEM_ISOLATION} & {
+        note.code for note in came.notes
+    }
 
 
 def test_a_secret_is_given_again_and_in_no_record(monkeypatch: pytest.MonkeyPatch) -> None:

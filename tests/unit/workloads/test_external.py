@@ -13,6 +13,7 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.state_machine import Complete, Effect, SetTimer
 from weaklink.harness.history.history import History
@@ -130,6 +131,6 @@ def test_job_that_is_handed_out_twice_is_noted_or_forbidden() -> None:
 
     allowed, forbidden = judged(), judged(duplicates=False)
     assert allowed.verdict == "valid"
-    assert taken_twice({"queue": allowed})[0].startswith("1 value was taken from a queue again")
+    assert taken_twice({"queue": allowed})[0].code == NoteCode.DUPLICATE_DELIVERIES
     assert forbidden.verdict == "invalid" and "had taken already" in str(forbidden.cause)
     assert taken_twice({"queue": forbidden}) == []

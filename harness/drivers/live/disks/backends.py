@@ -13,6 +13,7 @@ import asyncio
 import signal
 from collections.abc import Sequence
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Crash, FillDisk, Nemesis, SlowDisk
 from weaklink.harness.drivers.live import host_files
@@ -69,7 +70,7 @@ class ProgramDisks:
         try:
             command = await call(module.prepare, folder)
         except InfrastructureError as error:
-            raise InfrastructureError(f"node {member.name}: {error}") from None
+            raise error.with_context(f"node {member.name}", node=member.name) from None
         log = f"{folder}/disk.log"
         name = f"{member.name}-disk"
         if member.name not in self._undone:  # who serves it may be killed while it mounts
@@ -92,7 +93,10 @@ class ProgramDisks:
             await asyncio.sleep(LOOK_EVERY)
         last_lines = await call(host_files.tail, log)
         raise InfrastructureError(
-            f"node {member.name}: its file system cannot be mounted: {last_lines}"
+            f"node {member.name}: its file system cannot be mounted: {last_lines}",
+            code=ErrorCode.MOUNT_FAILED,
+            node=member.name,
+            output=last_lines,
         )
 
     async def lose(self, member: Member, *, torn: bool, share: float) -> dict[str, int]:

@@ -14,6 +14,7 @@ import os
 import shutil
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.file_names import DATA, DISK_DIRECTORIES, SAFE, WORK
 from weaklink.harness.drivers.live.disks.power_loss import cut
@@ -50,10 +51,15 @@ def look_for_fuse() -> None:
     """Raises InfrastructureError where nobody can mount a file system of his own."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
         raise InfrastructureError(
-            "disks cannot be broken here: /dev/fuse is not there, or not ours"
+            "disks cannot be broken here: /dev/fuse is not there, or not ours",
+            code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
         )
     if which("fusermount3") is None:
-        raise InfrastructureError("disks cannot be broken here: fusermount3: apt-get install fuse3")
+        raise InfrastructureError(
+            "disks cannot be broken here: fusermount3: apt-get install fuse3",
+            code=ErrorCode.DEPENDENCY_MISSING,
+            program="fusermount3",
+        )
 
 
 def is_mounted(folder: str) -> bool:
@@ -68,7 +74,7 @@ def lose(folder: str, torn: bool = False, share: float = 0.0) -> dict[str, int]:
     """Take away all that was not synced, or all but a part; what was lost (see `cut`). Raises
     InfrastructureError where the file system is mounted."""
     if is_mounted(folder):
-        raise InfrastructureError(f"{folder}: data is still in use")
+        raise InfrastructureError(f"{folder}: data is still in use", code=ErrorCode.MOUNT_BUSY)
     work, safe = Path(folder) / WORK, Path(folder) / SAFE
     lost = cut(work, safe, torn, share)
     shutil.rmtree(work)

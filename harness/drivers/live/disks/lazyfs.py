@@ -12,6 +12,7 @@ import os
 import select
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.file_names import DATA, WORK
 from weaklink.harness.drivers.live.disks.fuse import look_for_fuse
@@ -52,7 +53,9 @@ def prepare(folder: str) -> list[str]:
     if program is None:
         what = f"put its program `lazyfs` on the path, or name it in {LAZYFS}"
         raise InfrastructureError(
-            f"LazyFS is not installed: {what}: https://github.com/dsrhaslab/lazyfs"
+            f"LazyFS is not installed: {what}: https://github.com/dsrhaslab/lazyfs",
+            code=ErrorCode.DEPENDENCY_MISSING,
+            program="lazyfs",
         )
     for part in (WORK, DATA):
         (Path(folder) / part).mkdir(parents=True, exist_ok=True)
@@ -80,7 +83,10 @@ def _command(folder: str, what: str) -> None:
     try:
         os.write(pipes[0], f"lazyfs::{what}\n".encode())
         if not select.select([pipes[1]], [], [], LIMIT)[0]:
-            raise InfrastructureError(f"LazyFS did not say in {LIMIT:g} s that it has done {what}")
+            raise InfrastructureError(
+                f"LazyFS did not say in {LIMIT:g} s that it has done {what}",
+                code=ErrorCode.COMMAND_TIMEOUT,
+            )
         os.read(pipes[1], 100)
     finally:
         for pipe in pipes:

@@ -25,6 +25,7 @@ import sys
 from fcntl import ioctl
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.disks.power_loss import cut
 from weaklink.harness.drivers.live.hosts import libc
@@ -64,7 +65,9 @@ def prepare(folder: str) -> list[str]:
     """What a node's command is put behind. Raises InfrastructureError that says why that cannot
     be."""
     if why := why_not():
-        raise InfrastructureError(f"syncs cannot be watched here: {why}")
+        raise InfrastructureError(
+            f"syncs cannot be watched here: {why}", code=ErrorCode.DISK_FAULTS_UNAVAILABLE
+        )
     return [sys.executable, "-P", "-m", __name__, folder]
 
 

@@ -30,6 +30,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.state_machine import Record
 from weaklink.harness.drivers.live.control_file import mapped, set_words, words
@@ -68,7 +69,7 @@ class WriteAheadFile:
         try:
             bodies = intact(data)
         except Damaged as damage:
-            raise Damaged(f"{self._path}: {damage}") from None
+            raise Damaged(f"{self._path}: {damage}", code=ErrorCode.WAL_DAMAGED) from None
         good = sum(len(body) + HEAD.size for body in bodies)
         self.dropped = len(data) - good
         if self.dropped:
@@ -295,7 +296,10 @@ def intact(data: bytes) -> list[bytes]:
         body, end = _record(data, start)
         if body is None:
             if end < len(data) or _is_any_behind(data, start):
-                raise Damaged(f"the record at byte {start} is damaged, and others follow it")
+                raise Damaged(
+                    f"the record at byte {start} is damaged, and others follow it",
+                    code=ErrorCode.WAL_DAMAGED,
+                )
             break
         bodies.append(body)
         start = end
@@ -414,7 +418,7 @@ def corrupt(wal: str, place: float, last: bool) -> dict[str, int]:
     ends = _ends(data)
     count = len(ends) - (not last)
     if count < 1:
-        raise InfrastructureError("it has too few records")
+        raise InfrastructureError("it has too few records", code=ErrorCode.TOO_FEW_RECORDS)
     number = count - 1 if last else int(place * count)
     start = ends[number - 1] if number else 0
     at = (start + HEAD.size + ends[number]) // 2

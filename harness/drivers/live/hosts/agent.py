@@ -25,7 +25,8 @@ from typing import Any
 import msgspec
 import uvloop
 
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts import agent_protocol
 from weaklink.harness.drivers.live.hosts.host import Pipe
@@ -102,12 +103,17 @@ class Agent:
             value = await self._carry_out(order)
             answer = agent_protocol.Answer(order.number, msgspec.Raw(msgspec.msgpack.encode(value)))
         except TimeoutError:
-            answer = agent_protocol.Refused(order.number, "time is up", is_late=True)
-        except (InfrastructureError, OSError) as error:
-            answer = agent_protocol.Refused(order.number, str(error))
+            info = ErrorInfo(ErrorCode.COMMAND_TIMEOUT, "time is up")
+            answer = agent_protocol.Refused(order.number, info, is_late=True)
+        except InfrastructureError as error:
+            answer = agent_protocol.Refused(order.number, error.info)
+        except OSError as error:
+            info = ErrorInfo(ErrorCode.HOST_CALL_FAILED, str(error), {"errno": error.errno})
+            answer = agent_protocol.Refused(order.number, info)
         except Exception as error:
             _log(traceback.format_exc())
-            answer = agent_protocol.Refused(order.number, repr(error), is_bug=True)
+            info = ErrorInfo(ErrorCode.INTERNAL_ERROR, f"the agent broke: {error!r}")
+            answer = agent_protocol.Refused(order.number, info)
         self.channel.send(answer)
 
     async def _carry_out(self, order: Any) -> Any:
@@ -131,7 +137,7 @@ class Agent:
 
     async def _begin(self, order: agent_protocol.Begin) -> int:
         if self._closed:
-            raise InfrastructureError("the run is over")
+            raise InfrastructureError("the run is over", code=ErrorCode.RUN_CLOSED)
         number = order.process
         pipe = Pipe(
             msgspec.Raw, lambda value: self.channel.send(agent_protocol.Feed(number, value))

@@ -18,7 +18,8 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct
 
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts.host import Task
 
@@ -131,13 +132,11 @@ class Answer(Struct, frozen=True, tag=True):
 
 
 class Refused(Struct, frozen=True, tag=True):
-    """From the agent: a request could not be carried out; `is_late` where time was up, `is_bug`
-    where something broke that should not have."""
+    """From the agent: a request failed. `is_late` means that it timed out."""
 
     number: int
-    why: str
+    error: ErrorInfo
     is_late: bool = False
-    is_bug: bool = False
 
 
 ToAgent = Begin | Feed | Hang | Signal | Make | Reap | Run | Call | Undo | Close | Beat
@@ -173,7 +172,7 @@ class AgentClient:
         """The answer to a request, which is made from its number. Raises InfrastructureError where
         it is refused or the agent is gone, TimeoutError where time was up there."""
         if self.gone:
-            raise InfrastructureError(self.gone)
+            raise InfrastructureError(self.gone, code=ErrorCode.AGENT_LOST, host=self._name)
         self._count += 1
         number = self._count
         answer = self._waiting[number] = self._loop.create_future()
@@ -199,7 +198,9 @@ class AgentClient:
         self.end()
         for waiting in [self.hello, *self._waiting.values()]:
             if not waiting.done():
-                waiting.set_exception(InfrastructureError(why))
+                waiting.set_exception(
+                    InfrastructureError(why, code=ErrorCode.AGENT_LOST, host=self._name)
+                )
         self.hello.exception()  # perhaps nobody waits for it any more
         self._lost(why)
 
@@ -235,12 +236,14 @@ class AgentClient:
             how(waiting)
 
     def _error(self, refused: Refused) -> Exception:
+        error = refused.error
+        if "host" not in error.fields:
+            error = error.with_context(self._name, host=self._name)
         if refused.is_late:
-            return TimeoutError(f"{self._name}: {refused.why}")
-        if refused.is_bug:
-            return RuntimeError(f"{self._name}: the agent broke: {refused.why}")
-        why = refused.why
-        return InfrastructureError(why if why.startswith(self._name) else f"{self._name}: {why}")
+            return TimeoutError(str(error))
+        if error.code == ErrorCode.INTERNAL_ERROR:  # Handlers of host failures must not catch it.
+            return RuntimeError(str(error))
+        return InfrastructureError.from_info(error)
 
 
 class Line:

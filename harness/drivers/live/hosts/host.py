@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.history.node_state import NodeId
@@ -115,7 +116,12 @@ class Here:
         try:
             return function(*args)
         except OSError as error:
-            raise InfrastructureError(f"{self.name}: {error}") from None
+            raise InfrastructureError(
+                f"{self.name}: {error}",
+                code=ErrorCode.HOST_CALL_FAILED,
+                host=self.name,
+                errno=error.errno,
+            ) from None
 
 
 class Host(Protocol):

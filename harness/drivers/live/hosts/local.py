@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.drivers.live.hosts import process_tree, unshare
@@ -68,7 +69,9 @@ class LocalHost(Here):
     async def start(self, task: Task, pipe: Pipe | None = None) -> LocalRunning:
         """Start a process. Raises InfrastructureError."""
         if self._closed:
-            raise InfrastructureError(f"{self.name}: the run is over")
+            raise InfrastructureError(
+                f"{self.name}: the run is over", code=ErrorCode.RUN_CLOSED, host=self.name
+            )
         mark = uuid.uuid4().hex
         our_end, their_end = socket.socketpair() if pipe is not None else (None, None)
         try:
@@ -78,7 +81,10 @@ class LocalHost(Here):
                 our_end.close()
             what = f"{task.name} cannot be started ({' '.join(task.argv[:2])} ...)"
             raise InfrastructureError(
-                f"{self.name}: {what}: {error.strerror}: {error.filename}"
+                f"{self.name}: {what}: {error.strerror}: {error.filename}",
+                code=ErrorCode.SPAWN_FAILED,
+                host=self.name,
+                errno=error.errno,
             ) from None
         finally:
             if their_end is not None:
@@ -126,7 +132,12 @@ class LocalHost(Here):
         """Run a command, which ends with the controller."""
         environment = self._reaper.environment | for_command(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
-            raise InfrastructureError(f"{self.name}: there is no program {command[0]!r} here")
+            raise InfrastructureError(
+                f"{self.name}: there is no program {command[0]!r} here",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                host=self.name,
+                program=command[0],
+            )
         with unshare.within(self.network), unshare.shared_rights():
             process = subprocess.Popen(
                 command,
@@ -144,7 +155,10 @@ class LocalHost(Here):
                 os.killpg(process.pid, signal.SIGKILL)
                 text = " ".join(command)
                 raise InfrastructureError(
-                    f"{self.name}: `{text}` was not done in {limit:.0f} s"
+                    f"{self.name}: `{text}` was not done in {limit:.0f} s",
+                    code=ErrorCode.COMMAND_TIMEOUT,
+                    host=self.name,
+                    program=command[0],
                 ) from None
             finally:
                 process.wait()

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host
@@ -84,10 +85,13 @@ class Namespaces:
     async def open(self) -> None:
         """Make the networks, the bridge and the cables. Raises InfrastructureError."""
         if why := why_not():
-            raise InfrastructureError(f"hosts: namespaces: {why}")
+            raise InfrastructureError(
+                f"hosts: namespaces: {why}", code=ErrorCode.NETWORK_SETUP_FAILED
+            )
         if len(self._nodes) >= OWN:
             raise InfrastructureError(
-                f"hosts: namespaces: {len(self._nodes)} nodes are more than a /24 has"
+                f"hosts: namespaces: {len(self._nodes)} nodes are more than a /24 has",
+                code=ErrorCode.NETWORK_SETUP_FAILED,
             )
         self._here.address = self._here.controller = str(self._network[OWN])
         lines = ["link set lo up", "link add bridge type bridge", "link set bridge up"]
@@ -104,7 +108,9 @@ class Namespaces:
                 lines += [f"link set node{i} master bridge", f"link set node{i} up"]
         except OSError as error:
             raise InfrastructureError(
-                f"hosts: namespaces: {error.filename}: {error.strerror}"
+                f"hosts: namespaces: {error.filename}: {error.strerror}",
+                code=ErrorCode.NETWORK_SETUP_FAILED,
+                errno=error.errno,
             ) from None
         await self._ip(self._here, lines)
         nodes = zip(self._nodes.values(), self.aside.values(), strict=True)
@@ -137,7 +143,11 @@ class Namespaces:
         text = "".join(f"{line}\n" for line in lines)
         result = await host.run(["ip", "-batch", "-"], input=text.encode())
         if result.code:
-            raise InfrastructureError(f"hosts: namespaces: {result.complaint}")
+            raise InfrastructureError(
+                f"hosts: namespaces: {result.complaint}",
+                code=ErrorCode.NETWORK_SETUP_FAILED,
+                output=result.complaint,
+            )
 
 
 if __name__ == "__main__":  # in a process that has one thread so far

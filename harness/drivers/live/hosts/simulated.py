@@ -7,6 +7,7 @@ are real."""
 from __future__ import annotations
 
 import asyncio
+import pickle
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -15,6 +16,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
 from weaklink.harness.drivers.live import host_files
@@ -35,8 +37,8 @@ def ask(*question: Any) -> Any:
     from weaklink_guest import channel as line  # type: ignore[import-not-found]
 
     answer = line.ask(*question)
-    if isinstance(answer, tuple) and answer[:1] == ("wrong",):
-        raise InfrastructureError(answer[1])
+    if isinstance(answer, tuple) and answer[:1] == ("error",):
+        raise pickle.loads(answer[1])
     return answer
 
 
@@ -69,14 +71,24 @@ class SimulatedHost(Here):
                 *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=for_command(command)
             )
         except OSError as error:
-            raise InfrastructureError(f"{self.name}: {command[0]}: {error.strerror}") from None
+            raise InfrastructureError(
+                f"{self.name}: {command[0]}: {error.strerror}",
+                code=ErrorCode.SPAWN_FAILED,
+                host=self.name,
+                errno=error.errno,
+            ) from None
         try:
             async with asyncio.timeout(limit):
                 said = await child.communicate(input)
         except TimeoutError:
             child.kill()
             what = f"`{' '.join(command)}` was not done in {limit:.0f} s"
-            raise InfrastructureError(f"{self.name}: {what}") from None
+            raise InfrastructureError(
+                f"{self.name}: {what}",
+                code=ErrorCode.COMMAND_TIMEOUT,
+                host=self.name,
+                program=command[0],
+            ) from None
         return CommandResult(await child.wait(), *said)
 
     def undo(self, command: Sequence[str]) -> None:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 import paramiko
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
@@ -143,7 +144,9 @@ class SshHost:
             hello = await asyncio.wait_for(asyncio.shield(agent.hello), START_LIMIT)
         except TimeoutError:
             why = f"the agent there did not start in {START_LIMIT:.0f} s"
-            raise InfrastructureError(f"{self.name}: {why}") from None
+            raise InfrastructureError(
+                f"{self.name}: {why}", code=ErrorCode.AGENT_START_FAILED, host=self.name
+            ) from None
         agent.begin()
         self.controller = hello.controller or self.controller
         self.spared = hello.port or self.spared
@@ -240,7 +243,9 @@ class SshHost:
         except (paramiko.SSHException, OSError, EOFError) as error:
             why = error or "it hung up"
             raise InfrastructureError(
-                f"{self.name}: the agent there could not be started ({why})"
+                f"{self.name}: the agent there could not be started ({why})",
+                code=ErrorCode.AGENT_START_FAILED,
+                host=self.name,
             ) from None
         finally:
             if self._closing:  # meanwhile nobody wants it any more
@@ -372,7 +377,7 @@ class SshHosts:
 
     def _lost(self, why: str) -> None:
         if not self._failed.done():
-            self._failed.set_exception(InfrastructureError(why))
+            self._failed.set_exception(InfrastructureError(why, code=ErrorCode.AGENT_LOST))
             self._failed.exception()  # perhaps nobody waits for it
 
 

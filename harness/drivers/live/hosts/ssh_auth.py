@@ -17,6 +17,7 @@ from typing import Any
 import paramiko
 from msgspec import Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.plan.ssh_target import Access, Remote
 
@@ -49,7 +50,8 @@ def place(remote: Remote, access: Access) -> Place:
         if config.get(word, "none").lower() != "none":
             what = f"~/.ssh/config reaches it by {word}, which is not supported"
             raise InfrastructureError(
-                f"{remote}: {what}: name an address that can be reached directly"
+                f"{remote}: {what}: name an address that can be reached directly",
+                code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
             )
     identities = [access.identity] if access.identity else config.get("identityfile", [])
     known = [access.known_hosts] if access.known_hosts else _known_files(config)
@@ -76,7 +78,11 @@ def log_in(there: Place, access: Access) -> paramiko.Transport:
             transport.start_client(timeout=LIMIT)
         except (paramiko.SSHException, EOFError, OSError) as error:
             what = f"{there.host}:{there.port} does not answer as an SSH server does"
-            raise InfrastructureError(f"{there.name}: {what} ({error or 'it hung up'})") from None
+            raise InfrastructureError(
+                f"{there.name}: {what} ({error or 'it hung up'})",
+                code=ErrorCode.SSH_CONNECT_FAILED,
+                host=there.name,
+            ) from None
         _check(there, keys, transport.get_remote_server_key(), access.accept_unknown_hosts)
         _authenticate(there, transport)
         transport.set_keepalive(5)
@@ -94,7 +100,11 @@ def _configured(remote: Remote) -> dict[str, Any]:
     try:
         return dict(paramiko.SSHConfig.from_path(str(path)).lookup(remote.host))
     except Exception as error:  # it has kinds of its own, and raises what its helpers do
-        raise InfrastructureError(f"{remote}: {path} cannot be followed: {error}") from None
+        raise InfrastructureError(
+            f"{remote}: {path} cannot be followed: {error}",
+            code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
+            path=str(path),
+        ) from None
 
 
 def _known_files(config: dict[str, Any]) -> Sequence[str]:
@@ -108,16 +118,25 @@ def _connect(there: Place) -> socket.socket:
         addresses = socket.getaddrinfo(there.host, there.port, socket.AF_INET, socket.SOCK_STREAM)
     except (socket.gaierror, UnicodeError):
         what = f"no IPv4 address of {there.host!r} is known: check the name"
-        raise InfrastructureError(f"{there.name}: {what}") from None
+        raise InfrastructureError(
+            f"{there.name}: {what}", code=ErrorCode.SSH_CONNECT_FAILED, host=there.name
+        ) from None
     try:
         connection = socket.create_connection((str(addresses[0][4][0]), there.port), LIMIT)
     except ConnectionRefusedError:
         what = f"nobody listens at {where}: check the port, and that sshd runs there"
-        raise InfrastructureError(f"{there.name}: {what}") from None
+        raise InfrastructureError(
+            f"{there.name}: {what}", code=ErrorCode.SSH_CONNECT_FAILED, host=there.name
+        ) from None
     except OSError as error:
         why = f"no answer in {LIMIT:.0f} s" if isinstance(error, TimeoutError) else error.strerror
         what = f"{where} cannot be reached ({why}): check the address and the network"
-        raise InfrastructureError(f"{there.name}: {what}") from None
+        raise InfrastructureError(
+            f"{there.name}: {what}",
+            code=ErrorCode.SSH_CONNECT_FAILED,
+            host=there.name,
+            errno=error.errno,
+        ) from None
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
 
@@ -132,7 +151,12 @@ def _known_keys(there: Place) -> dict[str, paramiko.PKey]:
             except FileNotFoundError:
                 raise
             except (OSError, ValueError) as error:
-                raise InfrastructureError(f"{there.name}: {path} cannot be read: {error}") from None
+                raise InfrastructureError(
+                    f"{there.name}: {path} cannot be read: {error}",
+                    code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
+                    host=there.name,
+                    path=str(path),
+                ) from None
     keys = known.lookup(there.label) or {}
     return {kind: keys[kind] for kind in keys}
 
@@ -160,14 +184,20 @@ def _check(
         before = ", ".join(f"{kind} {key.fingerprint}" for kind, key in known.items())
         cure = f"if that is right, forget the old one: ssh-keygen -R '{there.label}' -f {file}"
         what = f"its host key has changed: it was {before}, and is {now}"
-        raise InfrastructureError(f"{there.name}: {what}; {cure}")
+        raise InfrastructureError(
+            f"{there.name}: {what}; {cure}", code=ErrorCode.SSH_HOST_KEY_REJECTED, host=there.name
+        )
     if not accept_unknown:
         port = "" if there.port == 22 else f"-p {there.port} "
         cure = (
             f"compare it with the host's own, then ssh-keyscan {port}{there.host} >> {file}"
             " (or say accept_unknown_hosts: true in the plan's options)"
         )
-        raise InfrastructureError(f"{there.name}: its host key {now} is not known: {cure}")
+        raise InfrastructureError(
+            f"{there.name}: its host key {now} is not known: {cure}",
+            code=ErrorCode.SSH_HOST_KEY_REJECTED,
+            host=there.name,
+        )
 
 
 def _authenticate(there: Place, transport: paramiko.Transport) -> None:
@@ -179,12 +209,16 @@ def _authenticate(there: Place, transport: paramiko.Transport) -> None:
             if not transport.auth_publickey(there.user, key):
                 return
             why = "it asks for more than a key: only keys are supported"
-            raise InfrastructureError(f"{there.name}: {why}")
+            raise InfrastructureError(
+                f"{there.name}: {why}", code=ErrorCode.SSH_LOGIN_FAILED, host=there.name
+            )
         except paramiko.BadAuthenticationType as error:
             ways = ", ".join(error.allowed_types)
             cure = "set PubkeyAuthentication yes in its sshd_config"
             raise InfrastructureError(
-                f"{there.name}: it takes no keys, only {ways}: {cure}"
+                f"{there.name}: it takes no keys, only {ways}: {cure}",
+                code=ErrorCode.SSH_LOGIN_FAILED,
+                host=there.name,
             ) from None
         except paramiko.AuthenticationException:
             offered.append(f"{what} {key.fingerprint}")
@@ -195,11 +229,17 @@ def _authenticate(there: Place, transport: paramiko.Transport) -> None:
     also = f" ({'; '.join(trouble)})" if trouble else ""
     if not offered:
         cure = "make one with ssh-keygen, or name one by `identity` in the plan's options"
-        raise InfrastructureError(f"{there.name}: there is no key to log in with{also}: {cure}")
+        raise InfrastructureError(
+            f"{there.name}: there is no key to log in with{also}: {cure}",
+            code=ErrorCode.SSH_LOGIN_FAILED,
+            host=there.name,
+        )
     tried = ", ".join(offered)
     cure = "put the public half of one into ~/.ssh/authorized_keys there"
     raise InfrastructureError(
-        f"{there.name}: {there.user} was not let in with {tried}{also}: {cure}"
+        f"{there.name}: {there.user} was not let in with {tried}{also}: {cure}",
+        code=ErrorCode.SSH_LOGIN_FAILED,
+        host=there.name,
     )
 
 

@@ -27,6 +27,7 @@ from typing import Any
 import paramiko
 from msgspec import Struct
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError, shortened
 from weaklink.harness.drivers.live.hosts import bootstrap
 from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT
@@ -175,7 +176,10 @@ def upload(
     if lacks:
         where = report["cache"]
         raise InfrastructureError(
-            f"{name}: {where} could not be filled ({report['why']}): make room there"
+            f"{name}: {where} could not be filled ({report['why']}): make room there",
+            code=ErrorCode.UPLOAD_FAILED,
+            host=name,
+            output=report["why"],
         )
     return Uploaded(command, tuple(f"{report['cache']}/{archive.name}" for archive in archives))
 
@@ -197,7 +201,11 @@ def run(
         channel.close()
     except (paramiko.SSHException, OSError, EOFError) as error:
         what = f"`{command.split()[0]}` could not be run ({error or 'no answer'})"
-        raise InfrastructureError(f"{name}: {what}: check that commands may be run there") from None
+        raise InfrastructureError(
+            f"{name}: {what}: check that commands may be run there",
+            code=ErrorCode.COMMAND_FAILED,
+            host=name,
+        ) from None
     return code, out.decode(errors="replace"), err.decode(errors="replace")
 
 
@@ -217,10 +225,16 @@ def _find(
         unfit.append(f"{command} is {'.'.join(map(str, report['version']))} ({report['suffix']})")
     cure = f"install {here} there, or name another by `python` in the plan's options"
     if not unfit:
-        raise InfrastructureError(f"{name}: there is no {python or 'python3'}: {cure}")
+        raise InfrastructureError(
+            f"{name}: there is no {python or 'python3'}: {cure}",
+            code=ErrorCode.REMOTE_PYTHON_UNSUITABLE,
+            host=name,
+        )
     need = f"{built_for()} is needed, or 3.11 and newer with msgspec and uvloop installed"
     raise InfrastructureError(
-        f"{name}: its Python does not fit: {', '.join(unfit)}, but {need}: {cure}"
+        f"{name}: its Python does not fit: {', '.join(unfit)}, but {need}: {cure}",
+        code=ErrorCode.REMOTE_PYTHON_UNSUITABLE,
+        host=name,
     )
 
 
@@ -243,7 +257,12 @@ def _ask(
         return report
     if code == 0 or (code not in (126, 127) and err.strip()):
         last = (err.strip() or out.strip() or "it said nothing").splitlines()[-1]
-        raise InfrastructureError(f"{name}: {command} did not do what it should: {shortened(last)}")
+        raise InfrastructureError(
+            f"{name}: {command} did not do what it should: {shortened(last)}",
+            code=ErrorCode.COMMAND_FAILED,
+            host=name,
+            output=shortened(last),
+        )
     return None
 
 
@@ -262,7 +281,9 @@ def _send(
     except (paramiko.SSHException, EOFError, OSError):
         cure = "add `Subsystem sftp internal-sftp` to its sshd_config"
         raise InfrastructureError(
-            f"{name}: its SSH server has no sftp, which files are sent by: {cure}"
+            f"{name}: its SSH server has no sftp, which files are sent by: {cure}",
+            code=ErrorCode.UPLOAD_FAILED,
+            host=name,
         ) from None
     with client:
         for archive in archives:
@@ -274,4 +295,9 @@ def _send(
             except (paramiko.SSHException, EOFError, OSError) as error:
                 with suppress(OSError, EOFError, paramiko.SSHException):
                     client.remove(path)
-                raise InfrastructureError(f"{name}: {path} could not be sent: {error}") from None
+                raise InfrastructureError(
+                    f"{name}: {path} could not be sent: {error}",
+                    code=ErrorCode.UPLOAD_FAILED,
+                    host=name,
+                    output=str(error),
+                ) from None

@@ -18,7 +18,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from weaklink.harness.base.errors import InfrastructureError, PortTaken
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
 
@@ -126,7 +127,9 @@ def whole(data: bytes) -> tuple[int, int]:
 
 
 def _lost(length: int) -> InfrastructureError:
-    return InfrastructureError(f"a frame of {length} bytes: the stream has lost its place")
+    return InfrastructureError(
+        f"a frame of {length} bytes: the stream has lost its place", code=ErrorCode.INVALID_FRAME
+    )
 
 
 def split(data: bytes) -> list[bytes]:
@@ -178,7 +181,9 @@ class Codec:
                 messages.append((name, self._decode(data[body:end])))
                 start = end
         except (msgspec.MsgspecError, ValueError, IndexError, RecursionError) as error:
-            raise InfrastructureError(f"a frame that is no message: {error}") from None
+            raise InfrastructureError(
+                f"a frame that is no message: {error}", code=ErrorCode.INVALID_FRAME
+            ) from None
         return messages, data[start:] if start else data
 
     def _name(self, raw: bytes) -> str:
@@ -282,8 +287,8 @@ class Door:
 
     async def listen(self, make: Callable[[], asyncio.Protocol], place: Place, who: str) -> int:
         """Take connections at this address and port (0: any), with a protocol for each that is of
-        this run; the port. Raises InfrastructureError that says `who`; PortTaken where another has
-        it."""
+        this run; the port. Raises InfrastructureError that says `who`, with code port-in-use if
+        another has it."""
         loop = asyncio.get_running_loop()
         address, port = place
         where = "" if address == LOOPBACK else f" of {address}"
@@ -291,9 +296,14 @@ class Door:
             server = await loop.create_server(lambda: _Visitor(self, make), address, port)
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                raise PortTaken(f"port {port}{where} is in use: {who}") from None
+                raise InfrastructureError(
+                    f"port {port}{where} is in use: {who}", code=ErrorCode.PORT_IN_USE, port=port
+                ) from None
             raise InfrastructureError(
-                f"port {port}{where} is not to be had ({error}): {who}"
+                f"port {port}{where} is not to be had ({error}): {who}",
+                code=ErrorCode.PORT_UNAVAILABLE,
+                port=port,
+                errno=error.errno,
             ) from None
         bound: int = server.sockets[0].getsockname()[1]
         return bound

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NETEM_CURE
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
@@ -195,7 +196,12 @@ class Filtered(Fabric):
     async def _end(self, host: Host, number: int) -> int:
         result = await host.run(tc_nft_commands.listing(self._table))
         if result.code:
-            raise InfrastructureError(f"{host.name}: nft: {result.complaint}")
+            raise InfrastructureError(
+                f"{host.name}: nft: {result.complaint}",
+                code=ErrorCode.NETWORK_SETUP_FAILED,
+                host=host.name,
+                output=result.complaint,
+            )
         rules = tc_nft_commands.in_force(result.out, number)
         await self._nft(host, tc_nft_commands.end(self._table, rules))
         return sum(rule.packets for rule in rules)
@@ -203,7 +209,12 @@ class Filtered(Fabric):
     async def _nft(self, host: Host, script: str) -> None:
         result = await host.run(["nft", "--file", "-"], input=script.encode())
         if result.code:
-            raise InfrastructureError(f"{host.name}: nft: {result.complaint}")
+            raise InfrastructureError(
+                f"{host.name}: nft: {result.complaint}",
+                code=ErrorCode.NETWORK_SETUP_FAILED,
+                host=host.name,
+                output=result.complaint,
+            )
 
 
 class Detour(Struct):
@@ -322,5 +333,10 @@ async def _do(program: str, host: Host, words: str) -> bytes:
     Raises InfrastructureError."""
     result = await host.run([program, "-s", "-json", "-batch", "-"], input=words.encode())
     if result.code:
-        raise InfrastructureError(f"{host.name}: {program}: {result.complaint}")
+        raise InfrastructureError(
+            f"{host.name}: {program}: {result.complaint}",
+            code=ErrorCode.NETWORK_SETUP_FAILED,
+            host=host.name,
+            output=result.complaint,
+        )
     return result.out

@@ -9,6 +9,7 @@ import socket
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.network.connections import Place as Address
@@ -89,6 +90,10 @@ def _address(service: str) -> Address:
     try:
         found = socket.getaddrinfo(host, int(port), socket.AF_INET, socket.SOCK_STREAM)
     except OSError as error:
-        raise InfrastructureError(f"reach: {service}: {error.strerror}") from None
+        raise InfrastructureError(
+            f"reach: {service}: {error.strerror}",
+            code=ErrorCode.NETWORK_SETUP_FAILED,
+            errno=error.errno,
+        ) from None
     address: Address = found[0][4]  # type: ignore[assignment]
     return address

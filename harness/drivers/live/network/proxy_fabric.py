@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Mend, Shape
 from weaklink.harness.drivers.live import control_channel, host_files
@@ -72,12 +73,14 @@ class Proxy:
                 pending: list[asyncio.Future[Any]] = [getter, self._failed]
                 await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                 if not getter.done():
-                    raise self._failed.exception() or InfrastructureError("the proxy is gone")
+                    raise self._failed.exception() or InfrastructureError(
+                        "the proxy is gone", code=ErrorCode.PROXY_LOST
+                    )
                 answer = getter.result()
             finally:
                 getter.cancel()
         if isinstance(answer, control_channel.Failed):
-            raise InfrastructureError(answer.why)
+            raise InfrastructureError.from_info(answer.error)
         return answer
 
     async def close(self) -> None:
@@ -96,7 +99,7 @@ class Proxy:
             text = str(error)
         if not self._failed.done():
             what = f"the proxy{where} ended by itself; last lines of its log: {text}"
-            self._failed.set_exception(InfrastructureError(what))
+            self._failed.set_exception(InfrastructureError(what, code=ErrorCode.PROXY_LOST))
 
 
 class Proxied(Fabric):

@@ -161,7 +161,7 @@ class Proxy:
         try:
             child_runtime.allow_files(len(lay.links) * FILES_OF_A_LINK + FILES)
         except InfrastructureError as error:
-            return control_channel.Failed(str(error))
+            return control_channel.Failed(error.info)
         for source, target, _ in lay.links:
             ways = [(source, target), *([(target, source)] if source == CLIENTS else [])]
             for way in ways:
@@ -171,7 +171,7 @@ class Proxy:
             try:
                 ports.append(await self._listen(source, target, (lay.address, port)))
             except InfrastructureError as error:
-                return control_channel.Failed(str(error))
+                return control_channel.Failed(error.info)
         return control_channel.Laid(ports)
 
     async def _listen(self, source: NodeId, target: NodeId, place: Place) -> int:

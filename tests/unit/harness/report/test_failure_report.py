@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,11 @@ from msgspec.structs import replace
 
 from tests.support.builders.anomalies import Builder, stale_read
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Quote, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.fuzz.shrinker import removed
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, seen
@@ -132,45 +137,58 @@ def test_a_failure_without_operations_says_which_errors_clients_got(
     assert told.errors == ("write through n2: timeout (3 operations, 3.000 s to 5.000 s)",)
 
 
-STALLED = "this command stood still for 9 s (stopped): no duration includes that"
+STALLED = RunNote(NoteCode.CONTROLLER_STALLED, "any text")
+UNCONFIRMED = RunNote(NoteCode.UNCONFIRMED_VIOLATION, "any text")
+PASSED = Result(Verdict.VALID)
+MISLEADING = "the checker broke: others were down, time limit of 1 s, no space left"
+
+
+def invalid(code: str, **details: Any) -> Result:
+    return Result.invalid(Finding(code, MISLEADING, details=details))
+
+
+def unknown(code: str, **details: Any) -> Result:
+    return Result.unknown(Finding(code, MISLEADING, details=details))
+
+
+def ended_in(code: ErrorCode, **fields: Any) -> dict[str, ErrorInfo]:
+    return {"error": ErrorInfo(code, MISLEADING, fields)}
 
 
 @pytest.mark.parametrize(
-    ("name", "verdict", "cause", "more", "who"),
+    ("name", "result", "more", "who"),
     [
-        ("lost", Verdict.INVALID, "3 of 9 are lost", {}, "system"),
-        ("no job is lost", Verdict.INVALID, "job 7 is missing", {}, "system"),
-        ("nodes", Verdict.INVALID, "n1 ended; last lines of n1.log:\n  panic", {}, "system"),
+        ("lost", invalid(Code.ELEMENT_LOST), {}, "system"),
+        ("lost", invalid(Code.ELEMENT_LOST), {"notes": [UNCONFIRMED]}, "harness"),
+        ("no job is lost", invalid(Code.PROPERTY_ITEMS_MISSING), {}, "system"),
+        ("nodes", invalid(ErrorCode.NODE_CRASHED, log_tail="panic"), {}, "system"),
         (
             "nodes",
-            Verdict.INVALID,
-            "n1 ended; last lines:\n  No space left on device",
+            invalid(ErrorCode.NODE_CRASHED, log_tail="No space left on device"),
             {},
             "machine",
         ),
-        ("availability", Verdict.INVALID, "nobody was served", {}, "system"),
-        ("availability", Verdict.INVALID, "nobody was served", {"notes": [STALLED]}, "machine"),
-        ("lost", Verdict.VALID, None, {"expect": {"lost": Verdict.INVALID}}, "plan"),
-        (
-            "faults",
-            Verdict.UNKNOWN,
-            "partition was installed once but dropped no message",
-            {},
-            "plan",
-        ),
-        ("linearizable", Verdict.UNKNOWN, "too little observed: 3 ok", {}, "plan"),
-        ("linearizable", Verdict.UNKNOWN, "time limit of 60 s: 2 keys are left", {}, "machine"),
-        ("linearizable", Verdict.UNKNOWN, "the checker broke: KeyError: 3", {}, "harness"),
-        ("lost", Verdict.VALID, None, {"broke": "port 7000 is in use: by pid 3"}, "machine"),
-        ("lost", Verdict.VALID, None, {"broke": "n1 was not ready in 10 s"}, "plan"),
-        ("lost", Verdict.VALID, None, {"broke": "KeyError: 3"}, "harness"),
-        ("lost", Verdict.VALID, None, {"broke": "KeyError: 3 (mine.py:12)"}, "system"),
+        ("nodes", unknown(ErrorCode.NODE_START_FAILED, peers_down=True), {}, "plan"),
+        ("nodes", unknown(ErrorCode.COMMAND_FAILED), {}, "machine"),
+        ("availability", invalid(Code.OUTAGE_TOO_LONG), {}, "system"),
+        ("availability", invalid(Code.OUTAGE_TOO_LONG), {"notes": [STALLED]}, "machine"),
+        ("lost", PASSED, {"expect": {"lost": Verdict.INVALID}}, "plan"),
+        ("faults", unknown(Code.FAULT_WITHOUT_EFFECT), {}, "plan"),
+        ("linearizable", unknown(Code.TOO_FEW_OPERATIONS), {}, "plan"),
+        ("linearizable", unknown(Code.TIME_LIMIT), {}, "machine"),
+        ("linearizable", unknown(Code.CHECKER_CRASHED), {}, "harness"),
+        ("lost", PASSED, ended_in(ErrorCode.PORT_IN_USE), "machine"),
+        ("lost", PASSED, ended_in(ErrorCode.SPAWN_FAILED, errno=errno.EMFILE), "machine"),
+        ("lost", PASSED, ended_in(ErrorCode.NODE_START_TIMEOUT), "plan"),
+        ("lost", PASSED, ended_in(ErrorCode.INTERNAL_ERROR), "harness"),
+        ("lost", PASSED, ended_in(ErrorCode.INTERNAL_ERROR, exception="MemoryError"), "machine"),
+        ("lost", PASSED, ended_in(ErrorCode.USER_CODE_ERROR), "system"),
     ],
 )
-def test_who_is_blamed(
-    tmp_path: Path, name: str, verdict: str, cause: str | None, more: dict[str, Any], who: str
+def test_attribution_follows_codes_and_fields(
+    tmp_path: Path, name: str, result: Result, more: dict[str, Any], who: str
 ) -> None:
-    told = written(tmp_path, {name: Result(verdict, cause)}, **more)
+    told = written(tmp_path, {name: result}, **more)
     assert told.blame.who == who
     assert told.headline and f"Likely to blame: the {who}" in (tmp_path / "brief.html").read_text()
 
@@ -205,7 +223,11 @@ def test_what_a_stranger_wrote_is_never_markup(tmp_path: Path) -> None:
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1/node.log").write_text(f"```\n{evil}\n````\n{evil}\n")
     results = {"a": Result(Verdict.INVALID, evil), "b": Result(Verdict.INVALID, f"x\n```\n{evil}")}
-    written(tmp_path, results, notes=[evil, "[report.html]: http://e"])
+    written(
+        tmp_path,
+        results,
+        notes=[RunNote(NoteCode.UNCLASSIFIED, text) for text in (evil, "[report.html]: http://e")],
+    )
     text = (tmp_path / "brief.md").read_text()
     for page in (MarkdownIt().render(text), (tmp_path / "brief.html").read_text()):
         assert "<img" not in page and 'href="http' not in page and "<em>" not in page

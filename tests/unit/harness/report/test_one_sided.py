@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.builders.histories import fault, merged, ok as answered
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, invoke, ok
 from weaklink.harness.report.warnings import one_sided, unable, unread
@@ -23,7 +24,7 @@ def history(read: Any, *, written: bool = True) -> History:
 
 def test_reads_that_never_find_what_was_written_are_told() -> None:
     [line] = one_sided(history(None))
-    assert line.startswith("all 10 reads found nothing, though 10 writes were acknowledged: do cli")
+    assert line.code == NoteCode.READS_ALWAYS_EMPTY
     assert one_sided(history(5)) == []
 
 
@@ -31,14 +32,16 @@ def test_reads_that_were_answered_without_a_value_are_told() -> None:
     ask = invoke("read", None, process=0, key=1)
     odd = fail(ask, ["odd-answer", "there is no 'value' in the answer to GET /1: ''"])
     [line] = unread(History([*history(5).ops, ask, odd, ask, odd]))
-    assert line.startswith("2 reads were NOT JUDGED, since the answer had no value")
-    assert line.endswith(": there is no 'value' in the answer to GET /1: ''")
+    assert line.code == NoteCode.READS_NOT_CHECKED and line.message.startswith("2 ")
+    assert line.message.endswith(": there is no 'value' in the answer to GET /1: ''")
     assert unread(history(5)) == unread(History([ask, odd])) == []
 
 
 def test_operations_that_always_fail_are_told_with_the_answer() -> None:
     [line] = one_sided(history(None, written=False))
-    assert line == "every write failed: 10 with status-404: no such page"
+    assert (
+        line.code == NoteCode.OPERATION_ALWAYS_FAILED and "status-404: no such page" in line.message
+    )
 
 
 def test_a_node_through_which_everything_fails_is_told() -> None:
@@ -47,7 +50,8 @@ def test_a_node_through_which_everything_fails_is_told() -> None:
         for process, node in enumerate(("n1", "n2")):
             ask = invoke("write", i, process=process, node=node)
             ops += [ask, ok(ask, i) if node == "n1" else fail(ask, ["status-504"])]
-    assert one_sided(History(ops)) == ["every operation through n2 failed: 10 with status-504"]
+    [line] = one_sided(History(ops))
+    assert line.code == NoteCode.NODE_ALWAYS_FAILED and "n2" in line.message
 
 
 def test_a_time_without_a_majority_is_told_with_who_was_out() -> None:
@@ -62,7 +66,7 @@ def test_a_time_without_a_majority_is_told_with_who_was_out() -> None:
     ]
     served = [answered(time, time + 1, 0, "read", 1) for time in (2900, 4300)]
     nodes = ["n1", "n2", "n3"]
-    assert unable(merged(*out, *served), nodes) == [
+    assert list(map(str, unable(merged(*out, *served), nodes))) == [
         "no majority was up from 3 s to 4.2 s, so nobody was served: n1 was down and n3 was cut off"
     ]
     assert unable(merged(*out, *served, answered(4000, 4001, 0, "read", 1)), nodes) == []

@@ -42,8 +42,8 @@ def test_each_piece_comes_back_with_what_came_of_it() -> None:
     lost = {word: came.pop(word) for word in ("dies", "hangs")}
     assert came == {word: word.upper() for word in "abcd"}
     assert all(isinstance(error, InfrastructureError) for error in lost.values())
-    assert str(lost["dies"]) == "its process ended (-9)"
-    assert str(lost["hangs"]) == "its process gave no sign of life"
+    assert (lost["dies"].code, lost["dies"].info.fields) == ("worker-crashed", {"exit_status": -9})
+    assert lost["hangs"].code == "worker-timeout"
 
 
 def test_a_mistake_is_raised_as_it_was() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.store.run_result import Judged, each_once, headline, wrongs
+from weaklink.harness.store.run_result import Judged, headline, wrongs
 
 
 def of(verdict: str, cause: str | None, expected: str = "valid", name: str = "linearizable") -> str:
@@ -132,18 +132,6 @@ def test_unknown_is_one_whatever_was_expected() -> None:
 def test_a_cause_may_end_in_a_log_of_long_lines(piece: str) -> None:
     cause = "node n1 ended by itself; last lines of n1.log: "
     assert of("invalid", cause + piece * 1_000_000) == of("invalid", cause) != ""
-
-
-def test_a_node_that_fails_at_each_restart_is_told_of_once() -> None:
-    log = "; last lines of n1.log: \n  started"
-    by_itself, early = "node n1 ended by itself (exit code 1)", "node n1 ended before it was up"
-    again = f"{log}\n  no lock"
-    troubles = [by_itself + log, early + again, by_itself + again, early + again, early + again]
-    first, second = f"{by_itself}; 2 times in all{log}", f"{early}; 3 times in all"
-    assert each_once(troubles) == f"{first}; {second}; last lines of n1.log: \n  no lock"
-    assert each_once([by_itself + log, early + log]) == f"{by_itself}{log}; {early}"
-    assert each_once(["port 5 is in use", "n2 (empty)"]) == "port 5 is in use; n2 (empty)"
-    assert of("invalid", each_once(troubles)) == of("invalid", by_itself)
 
 
 def test_a_broken_invariant_says_more_than_what_it_leaves_open() -> None:

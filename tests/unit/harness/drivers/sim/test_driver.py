@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import Setup, SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Kill, Pause, Resume, Start
@@ -33,7 +34,8 @@ def test_broken_invariant_ends_the_run_and_says_when() -> None:
             yield Do("echo")
 
     ending = told(story, options={"check_every": 10}).ending
-    assert ending.violation.startswith("n2 is broken; the run was stopped there, at 0.0")
+    assert (ending.violation.code, ending.violation.fields["node"]) == ("echo-node-broken", "n2")
+    assert ending.violation.fields["time_ns"] < 100 * MS
     assert set(ending.dumps) == {"n1", "n2", "n3"}
 
 
@@ -68,7 +70,7 @@ def test_invariants_are_checked_right_after_a_fault() -> None:
         raise AssertionError("the run went on")
 
     ending = told(story, options={"check_every": 10**9}).ending
-    assert "at 0.005 s" in ending.violation
+    assert round(ending.violation.fields["time_ns"] / MS) == 5
 
 
 def test_invariants_do_not_see_a_node_that_waits_for_its_disk() -> None:
@@ -172,7 +174,9 @@ def test_a_core_that_raises_has_ended_by_itself() -> None:
         yield Do("echo")
 
     why = told(story, system=system).ending.violation
-    assert why and why.startswith(f"n1 ended by itself with ZeroDivisionError in {__name__}.")
+    assert (why.code, why.fields["node"]) == (ErrorCode.NODE_CRASHED, "n1")
+    assert why.fields["exception"] == "ZeroDivisionError"
+    assert why.fields["function"].startswith(f"{__name__}.")
 
 
 def test_a_run_whose_time_stands_still_ends() -> None:
@@ -190,7 +194,7 @@ def test_a_run_whose_time_stands_still_ends() -> None:
         yield Do("echo")
 
     why = told(story, system=system).ending.violation
-    assert why and why.startswith("time stands still: again and again the timer 'again' of n1")
+    assert why.code == ErrorCode.TIMER_LIVELOCK and "'again' of n1" in why.message
 
 
 def test_interpreter_that_waits_for_nothing_is_an_error() -> None:

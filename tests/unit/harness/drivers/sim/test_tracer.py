@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.browser import Browser
 from weaklink.harness import report
+from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.cli.commands.report import redraw
 from weaklink.harness.runner import run
 from weaklink.harness.runner.build import load_plan
@@ -111,7 +112,7 @@ def test_a_failure_that_does_not_come_again_has_no_trail_and_says_so(
     monkeypatch.setattr(Raft, "lead", once)
     outcome = ran(tmp_path, system="raft")
     assert outcome.folder and load_trail(outcome.folder) is None
-    assert any("same seed differed" in note for note in outcome.notes)
+    assert any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in outcome.notes)
 
 
 @pytest.fixture

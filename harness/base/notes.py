@@ -1,0 +1,54 @@
+"""Notes: remarks that help the user to interpret a run, and that do not change its verdicts."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import Struct
+
+
+class NoteCode(StrEnum):
+    """Identifies a kind of note. docs/reference/codes.md describes each of them."""
+
+    STOPPED_EARLY = "stopped-early"
+    UNCONFIRMED_VIOLATION = "unconfirmed-violation"
+    OPERATION_ALWAYS_FAILED = "operation-always-failed"
+    NODE_ALWAYS_FAILED = "node-always-failed"
+    READS_ALWAYS_EMPTY = "reads-always-empty"
+    READS_NOT_CHECKED = "reads-not-checked"
+    DUPLICATE_DELIVERIES = "duplicate-deliveries"
+    NO_MAJORITY = "no-majority"
+    CONVERGENCE_NOT_CHECKED = "convergence-not-checked"
+    MESSAGES_PER_OPERATION = "messages-per-operation"
+    CONNECTIONS_REFUSED = "connections-refused"
+    CONTROLLER_STALLED = "controller-stalled"
+    NODE_RESTARTED = "node-restarted"
+    NO_NETWORK_ISOLATION = "no-network-isolation"
+    SERVICE_UNREACHABLE = "service-unreachable"
+    LINKS_UNUSED = "links-unused"
+    HASH_SEED_NOT_FIXED = "hash-seed-not-fixed"
+    NONDETERMINISTIC_RUN = "nondeterministic-run"
+    PARTIAL_SIMULATION = "partial-simulation"
+    SIMULATED_PROCESS_WARNING = "simulated-process-warning"
+    SCHEDULE_SEARCH = "schedule-search"
+    SCHEDULE_DELAY = "schedule-delay"
+    NO_FILESYSTEM_ISOLATION = "no-filesystem-isolation"
+    WRITTEN_OUTSIDE_DATA = "written-outside-data"
+    PACKAGES_COMPILED = "packages-compiled"
+    BREAKPOINT_NOT_REACHED = "breakpoint-not-reached"
+    RANDOM_SETTINGS = "random-settings"
+    RESULTS_NOT_SAVED = "results-not-saved"
+    TRACE_FAILED = "trace-failed"
+    REPORT_FAILED = "report-failed"
+    TRACEBACK_SAVED = "traceback-saved"
+    UNCLASSIFIED = "unclassified"
+
+
+class RunNote(Struct, frozen=True):
+    """A remark about a run. Programs use its `code`, and never its `message`."""
+
+    code: NoteCode
+    message: str
+
+    def __str__(self) -> str:
+        return self.message

@@ -1,0 +1,81 @@
+"""Convert errors and node failures to findings, so that they get signatures like any violation."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import PurePath
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.store.signature import normalize_message
+
+# How a Go, Python or Java program reports a fatal error at the end of its log.
+_FATAL_ERROR = re.compile(r"^ *(?:(panic: .*)|([\w.]*(?:Error|Exception))\b.*\s*\Z)", re.MULTILINE)
+_SEARCHED_CHARACTERS = 2_000
+
+
+def error_finding(error: ErrorInfo) -> Finding:
+    """Return the finding for an error. Its details are the error's fields."""
+    message = str(error)
+    if "time_ns" in error.fields:
+        message += f"; the run was stopped there, at {error.fields['time_ns'] / SECOND:.3f} s"
+    return Finding(error.code, message, _identity(error), dict(error.fields))
+
+
+def error_signature(error: ErrorInfo) -> str:
+    """Return the part of a run's signature that identifies the error that ended it."""
+    fields = ", ".join(
+        f"{name}={json.dumps(value)}" for name, value in sorted(_identity(error).items())
+    )
+    return f"{error.code}({fields})" if fields else str(error.code)
+
+
+def _identity(error: ErrorInfo) -> dict[str, str]:
+    """Select what tells this error from others with the same code, in any run."""
+    fields = error.fields
+    identity = {
+        "service": _service_name(fields.get("node", "")),
+        "operation": fields.get("operation", ""),
+        "program": PurePath(fields.get("program", "")).name,
+        "exception": fields.get("exception", ""),
+        "function": fields.get("function", ""),
+        "ended_by": "signal" if (fields.get("exit_status") or 0) < 0 else "",
+        "output": normalize_message(fields.get("output", "")),
+    }
+    if fatal := _FATAL_ERROR.search(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:]):
+        identity["output"] = normalize_message(fatal[1] or fatal[2])
+    if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.
+        identity["output"] = normalize_message(error.message)
+    return {name: value for name, value in identity.items() if value}
+
+
+def _service_name(node: str) -> str:
+    """Return a node's name without its number, or "" for a default name such as n1."""
+    name = node.rstrip("0123456789").rstrip("-")
+    return name if len(name) > 1 else ""
+
+
+def summarize_errors(errors: Sequence[ErrorInfo]) -> str:
+    """Describe several errors in one text, without repeating an error or a line of a log."""
+    counts = Counter(error.message for error in errors)
+    parts: dict[str, str] = {}
+    shown_lines: set[str] = set()
+    for error in errors:
+        if error.message in parts:
+            continue
+        fields = error.fields.copy()
+        if "log_tail" in fields:
+            lines = fields.pop("log_tail").split("\n")
+            new_lines = [line for line in lines if not line or line not in shown_lines]
+            shown_lines.update(lines)
+            if any(new_lines):
+                fields["log_tail"] = "\n".join(new_lines)
+        count = counts[error.message]
+        message = f"{error.message}; {count} times in all" if count > 1 else error.message
+        parts[error.message] = str(ErrorInfo(error.code, message, fields))
+    return "; ".join(parts.values())

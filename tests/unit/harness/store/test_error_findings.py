@@ -1,0 +1,66 @@
+"""The identity of an error depends on its code and fields, and not on its message."""
+
+from __future__ import annotations
+
+import pytest
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated
+from weaklink.harness.store.error_findings import error_finding, summarize_errors
+
+
+def crash(message: str = "crashed", **fields: object) -> ErrorInfo:
+    defaults = ErrorFields(node="n1", exit_status=1, log_path="n1.log", log_tail="\n  KeyError: 1")
+    return ErrorInfo(ErrorCode.NODE_CRASHED, message, defaults | fields)  # type: ignore[operator]
+
+
+def identity(error: ErrorInfo) -> object:
+    finding = error_finding(error)
+    return finding.code, finding.identity
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        crash("a different wording"),
+        crash(node="n3", log_path="n3.log", exit_status=2, time_ns=5, hint="restart it"),
+        crash(log_tail="\n  starting\n  KeyError: 'other'"),
+    ],
+)
+def test_circumstances_do_not_change_the_identity(other: ErrorInfo) -> None:
+    assert identity(other) == identity(crash())
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        crash(node="api"),
+        crash(exit_status=-11),
+        crash(log_tail="\n  ValueError: 1"),
+        crash(log_tail="\n  panic: index out of range\n  goroutine 1"),
+        ErrorInfo(ErrorCode.NODE_START_FAILED, crash().message, crash().fields),
+    ],
+)
+def test_different_failures_have_different_identities(other: ErrorInfo) -> None:
+    assert identity(other) != identity(crash())
+
+
+def test_invariant_without_a_code_is_identified_by_its_normalized_message() -> None:
+    first, second, third = (
+        identity(InvariantViolated(text).info)
+        for text in ("n1 leads term 3 twice", "n2 leads term 7 twice", "n1 lost entry 3")
+    )
+    assert first == second != third
+
+
+def test_invariant_with_a_code_is_identified_by_it() -> None:
+    first, second = (InvariantViolated(text, code="election-safety").info for text in "ab")
+    assert identity(first) == identity(second) == ("election-safety", {})
+
+
+def test_summary_repeats_neither_errors_nor_log_lines() -> None:
+    first = crash("FIRST", log_tail="\n  OLD")
+    second = crash("SECOND", log_tail="\n  OLD\n  NEW")
+    summary = summarize_errors([first, second, first, second, first])
+    assert [summary.count(word) for word in ("FIRST", "SECOND", "OLD", "NEW")] == [1, 1, 1, 1]
+    assert summary.index("FIRST") < summary.index("3") < summary.index("SECOND")
