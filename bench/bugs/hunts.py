@@ -20,6 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.fuzz import drawn
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner.run import run_plan
@@ -164,7 +165,7 @@ def trial_of(plan: Plan, seed: int, which: int, number: int) -> Trial:
     """Run a plan once in the simulator; nothing is drawn or kept."""
     begun = time.process_time()
     trial = Trial(which, number, plan.name, seed, 0.0)
-    outcome = run_plan(replace(plan, seed=seed, driver="sim"))
+    outcome = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
     trial = _judged(trial, outcome)
     if trial.accused_by == "invariants" and plan.options.get("invariants") is False:
         trial = replace(trial, accused_by="nodes")  # one ended, and so it is called for processes

@@ -16,6 +16,7 @@ from msgspec import Struct
 from weaklink.checker.transactions.isolation_levels import LEVELS, implied
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.runner.run import run_plan
 
@@ -93,7 +94,7 @@ def _judged(case: Case, nemesis: Sequence[Named], seed: int, seconds: int) -> Ma
         name=f"levels-{case.database}",
         system=Named(case.database, {"isolation": case.isolation, "settings": case.settings}),
         workload=Named("append", {"keys": 4}),
-        driver="live",
+        driver=DriverMode.LIVE,
         nodes=case.nodes,
         nemesis=tuple(nemesis),
         time_limit=seconds * SECOND,

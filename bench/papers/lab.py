@@ -21,6 +21,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import Ending
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
@@ -101,7 +102,7 @@ class Lab:
         use is their figures; a broken invariant is told all the same. With `ask` clients ask this
         node, where the workload does not say another."""
         loaded = self.plan(plan, *sets) if isinstance(plan, str) else plan
-        loaded = replace(loaded, seed=seed, driver="sim")
+        loaded = replace(loaded, seed=seed, driver=DriverMode.SIM)
         test = build.test(loaded)
         traced, setup = Trace(), test.setup
         if trace:

@@ -26,7 +26,7 @@ from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import describe_system, system_name
+from weaklink.harness.runner.build import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -61,7 +61,7 @@ class Hands(Struct, frozen=True):
         one; 0 for a cluster, which knows."""
         if self.jobs or self.cluster:
             return self.jobs or 0
-        return cores() if all(plan.driver == "sim" for plan in plans) else 1
+        return cores() if all(plan.driver.deterministic for plan in plans) else 1
 
     def carry_out(
         self, do: Callable[[T], R], work: Iterable[T], jobs: int, patience: Callable[[T], float]
@@ -139,7 +139,7 @@ def _write_brief(folder: Path, plan: Plan, outcome: RunResult) -> None:
             history,
             {},
             {},
-            system=describe_system(plan),
+            system=describe_system(plan, outcome.driver),
             command=outcome.command,
             error=outcome.error,
         )
@@ -160,7 +160,7 @@ def broken(
         plan=plan.name,
         title=plan.title,
         seed=plan.seed,
-        driver=plan.driver,
+        driver=guess_driver_kind(plan),
         started=started.isoformat(),
         folder=folder,
         results={},

@@ -76,7 +76,7 @@ _COLOURS = {EXIT_OK: "green", EXIT_WRONG: "red", EXIT_UNKNOWN: "yellow", EXIT_BR
 def paragraph(outcome: RunResult, plan: Plan) -> str:
     """A run in a few lines: what went wrong, the verdicts, why, the picture, the report, and how to
     run it again. One of many that came out as expected is a line."""
-    system = describe_system(plan)
+    system = describe_system(plan, outcome.driver)
     summary = verdicts(system.name, outcome.results, outcome.exit)
     has_name = outcome.plan == system.name and bool(outcome.results)
     head = summary if has_name else f"{outcome.plan}: {summary}"

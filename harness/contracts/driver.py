@@ -1,4 +1,4 @@
-"""A driver: who carries out effects, commands and actions. There are two, sim and live."""
+"""The interface of the drivers, which carry out effects, commands and fault actions."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.notes import RunNote
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Nemesis, View
 from weaklink.harness.contracts.properties import Promise
 from weaklink.harness.contracts.service_time import Costs
@@ -155,10 +156,19 @@ class Status(Struct, frozen=True):
 class Driver(Protocol):
     """Runs one test. Every way out of `drive` heals and reaps: what it started is gone."""
 
-    name: str
-    able: frozenset[type]  # the Action types it can do
+    kind: DriverKind
+    supported_actions: frozenset[type]  # the Action types it can do
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """Start the cluster, wait until it is ready, run until Stop, collect dumps, stop all.
         Raises InfrastructureError where a node does not become ready."""
         ...
+
+
+def select_driver(mode: DriverMode, system: System | None) -> DriverKind:
+    """Return the driver that runs a system in a mode.
+
+    If the system is unknown or does not support the mode, return the driver named like the mode.
+    """
+    default = DriverKind(mode)
+    return system.drivers.get(mode, default) if system else default

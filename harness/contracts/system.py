@@ -136,7 +136,7 @@ class System(ABC):
     name: str
     nodes: tuple[NodeId, ...]
     managers: tuple[NodeId, ...] = ()
-    services: Mapping[str, tuple[NodeId, ...]] = MappingProxyType({})
+    services: Mapping[str, tuple[NodeId, ...]] = {}
     supports: frozenset[str]
     roles: frozenset[str] = frozenset()
     message: Any

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
@@ -109,8 +110,10 @@ class SystemInfo(Struct, frozen=True):
 
     Attributes:
         name: The display name. For a program, this is the name of its executable.
+        driver: The driver that ran the system.
         seeded_bugs: The variants that the plan installs in the system and the workload, by name.
     """
 
     name: str
+    driver: DriverKind
     seeded_bugs: Mapping[str, Variant] = {}

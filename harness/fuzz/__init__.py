@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.cluster_config import changed, if_valid
@@ -66,26 +67,27 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
         test_count=1,
         path=None,
     )
-    is_live = plan.driver == "live"
-    if is_live:
+    if not plan.driver.deterministic:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
-    has_cores = build.has_cores(plan)
+    driver = build.driver_kind(plan)
     way = STAYS if stays else rng.choice(WAYS)
     own: Sequence[Named] = base.nemesis
-    if way == CROSSED and has_cores and not is_own(plan.system.name):
+    if way == CROSSED and driver is DriverKind.SIM and not is_own(plan.system.name):
         plan, own = _crossed(plan, plans, rng)
     if not stays:
         plan = changed(plan, plans, rng, watches=way == ISOLATED)
-    if not (has_cores or is_live) and rng.random() < SEARCHED:
+    if driver.capabilities.controls_schedule and rng.random() < SEARCHED:
         plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
-    if has_cores:
+    if driver is DriverKind.SIM:
         plan = replace(plan, options={**STEADY, **plan.options})
     share = {ISOLATED: 0, MIXED: rng.choice((0, 0.5))}.get(way, 1)  # of its own faults
     is_alike = plan.system == base.system and plan.nodes >= base.nodes and plan.tune == base.tune
     for fault in own:
         if rng.random() < share and (is_alike or not is_bound(fault)):
             plan = _with_fault(plan, fault)
-    return _with_more(plan, way, Faults(plan, plans if has_cores else [base], rng), rng)
+    return _with_more(
+        plan, way, Faults(plan, plans if driver is DriverKind.SIM else [base], rng), rng
+    )
 
 
 def drawn_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Value]:
@@ -111,7 +113,7 @@ def _with_more(plan: Plan, way: str, faults: Faults, rng: Random) -> Plan:
     for _ in range(TRIES):
         if len(plan.nemesis) < number:
             plan = _with_fault(plan, faults.any())
-    if build.has_cores(plan):
+    if build.driver_kind(plan) is DriverKind.SIM:
         for share, beside in ((0.25, faults.copies), (0.4 * (way != STAYS), faults.slowness)):
             plan = _with_fault(plan, beside()) if rng.random() < share else plan
     return plan

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
@@ -65,7 +66,7 @@ def _times(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Bundled cores refuse times that do not go together, so these may be far from the usual."""
     system, settings = plan.system.name, build.settings_of(plan)
     is_bundled = not (isinstance(build.system_of(plan), ExternalSystem) or is_own(system))
-    if not is_bundled or plan.driver == "live":
+    if not is_bundled or not plan.driver.deterministic:
         return _tuned(plan, boundary_values.times(settings, rng))
     tries = (_tuned(plan, boundary_values.other_times(settings, rng)) for _ in range(TRIES))
     return next((one for one in tries if not build.validate(one, to_run=True)), plan)
@@ -191,9 +192,9 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
 
 def changed(plan: Plan, plans: Sequence[Plan], rng: Random, *, watches: bool) -> Plan:
     """The plan with some of the CHANGES. One that `watches` gets all that let clients see more."""
-    has_cores = build.has_cores(plan)
-    for share, change, needs_cores in CHANGES:
+    driver = build.driver_kind(plan)
+    for share, change, sim_only in CHANGES:
         is_needed = watches and change in (_witnesses, _crowd, _burst)
-        if (has_cores or not needs_cores) and (is_needed or rng.random() < share):
+        if (driver is DriverKind.SIM or not sim_only) and (is_needed or rng.random() < share):
             plan = if_valid(change(plan, plans, rng), plan)
     return plan

@@ -8,7 +8,8 @@ from typing import Any
 
 from weaklink.harness.analysis.fault_intervals import LEADING
 from weaklink.harness.base.durations import MS, US, duration, serialize_duration
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import REPLACE, TRIGGER_NODE, history_name
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.drivers.sim.options import Options
@@ -25,7 +26,11 @@ KINDS = ("partition", "kill", "pause", "packet", "restart")
 OFTEN = ("partition", "partition", "kill", "membership")  # drawn more often than others
 MOVED = frozenset({*KINDS, "member", "move"})  # kinds of a plan's faults that may be rescheduled
 # How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
-CORES, PROGRAMS, LIVE = (20, 3000), (300, 8000), (1000, 8000)
+FAULT_DURATIONS_MS = {
+    DriverKind.SIM: (20, 3000),
+    DriverKind.PROCESS_SIM: (300, 8000),
+    DriverKind.LIVE: (1000, 8000),
+}
 CUTS = ("one-way", "one-way", "bridge", "majorities-ring")
 
 
@@ -54,10 +59,8 @@ class Faults:
     def __init__(self, plan: Plan, plans: Sequence[Plan], rng: Random) -> None:
         self._plan, self._rng = plan, rng
         self._built = built = build.system_of(plan)
-        self._is_live = plan.driver == "live"
-        self._lasts = (
-            LIVE if self._is_live else PROGRAMS if isinstance(built, ExternalSystem) else CORES
-        )
+        self._is_live = not plan.driver.deterministic
+        self._lasts = FAULT_DURATIONS_MS[select_driver(plan.driver, built)]
         times = boundary_values.own_times(plan, {**build.settings_of(plan), **plan.tune})
         self._times = [time / MS for time in times]
         self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every

@@ -27,20 +27,14 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.fault_intervals import LEADING
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos, duration, serialize_duration
 from weaklink.harness.contracts.checker import Result
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.faults.triggers import OF_PROGRAMS, SCHEDULE_KEYS, moments, verb_of
 from weaklink.harness.fuzz import STEADY
 from weaklink.harness.fuzz.boundary_values import thresholds
 from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
-from weaklink.harness.plan.schema import (
-    NOTHING,
-    Listed,
-    Named,
-    Plan,
-    Witnesses,
-    package_names,
-)
+from weaklink.harness.plan.schema import NOTHING, Listed, Named, Plan, Witnesses, package_names
 from weaklink.harness.runner import build
 
 SHORTEST = SECOND // 2
@@ -368,7 +362,7 @@ def _joined(run: Failed, misses: int, rng: Random) -> Plan | None:
     timed = [it for it in faults if it.name in JOINABLE and "at" in it.options]
     kinds = Counter(fault.name for fault in timed)
     several = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
-    if not several or not build.has_cores(run.plan):
+    if not several or build.driver_kind(run.plan) is not DriverKind.SIM:
         return None
     one = several[-1 - misses % len(several)]
     others = [it for it in several if it.name == one.name and it is not one]
@@ -396,7 +390,11 @@ def _steadier(run: Failed, misses: int, rng: Random) -> Plan | None:
 
 def _steady(plan: Plan) -> Plan:
     """A plan of simulated cores in which a change at one time leaves later chance as it is."""
-    return replace(plan, options={**STEADY, **plan.options}) if build.has_cores(plan) else plan
+    return (
+        replace(plan, options={**STEADY, **plan.options})
+        if build.driver_kind(plan) is DriverKind.SIM
+        else plan
+    )
 
 
 def _slower(run: Failed, misses: int, rng: Random) -> Plan | None:

@@ -19,6 +19,7 @@ from msgspec.structs import fields
 
 from weaklink.harness.base.durations import duration
 from weaklink.harness.base.errors import PlanError, UserError, nearest
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.history.formatting import listed
@@ -53,7 +54,6 @@ from weaklink.harness.plan.yaml_source import (
 
 T = TypeVar("T", bound=Struct)
 
-DRIVERS = ("sim", "live")
 HOSTS = ("local", "namespaces")  # or addresses
 ADDRESS = "ssh://user@host:22"
 _OP = "{at: 1s, client: 0, f: write, key: 1, value: 7}"
@@ -616,7 +616,7 @@ READERS: dict[str, Reader] = {
     "title": _shown,
     "description": _shown,
     "seed": _whole(0),
-    "driver": _word(*DRIVERS),
+    "driver": lambda tree: DriverMode(_word(*map(str, DriverMode))(tree)),
     "system": _named("name", {"command": PROGRAM, "services": SERVICES}),
     "workload": _named("name", {"operations": OPERATIONS}),
     "nemesis": _nemesis,

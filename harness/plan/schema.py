@@ -13,6 +13,7 @@ from msgspec import UNSET, Struct, to_builtins
 from msgspec.structs import asdict, fields
 
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import history_name
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.history.op import Op, invoke
@@ -106,7 +107,7 @@ class Plan(Struct, frozen=True, dict=True):
     title: str = ""
     description: str = ""
     seed: int = 0
-    driver: str = "sim"
+    driver: DriverMode = DriverMode.SIM
     nemesis: tuple[Named, ...] = ()  # name: the fault (partition, kill, pause, packet); options
     nemesis_interval: Nanos = 10 * SECOND
     time_limit: Nanos = 20 * SECOND

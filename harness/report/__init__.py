@@ -89,7 +89,7 @@ def draw(
         judged=judged,
         anomalies=shown,
         figures=drawn,
-        facts=(("seed", str(plan.seed)), ("driver", plan.driver), ("took", f"{duration:.1f} s")),
+        facts=(("seed", str(plan.seed)), ("driver", system.driver), ("took", f"{duration:.1f} s")),
         command=command,
         warning=warning,
         notes=[*map(str, filter(None, [error, *told])), *notes.lines],

@@ -29,6 +29,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Anomaly, Result, Verdict, quoted
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
@@ -128,7 +129,7 @@ class Brief(Struct, frozen=True):
     check: str
     details: str
     run: str
-    driver: str
+    driver: DriverKind
     blame: Blame
     command: str
     plan: str
@@ -179,14 +180,14 @@ def write(
     time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
     faults, trail = intervals(history), load_trail(folder)
     before, done = [fault for fault in faults if fault.start <= time], events(history)
-    facts = f"{system.name}, plan {plan.name}, seed {plan.seed}, {plan.driver}"
+    facts = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
     remarks = [*filter(None, [warning]), *map(str, notes)]
     brief = Brief(
         headline=unfinished(error) if error else headline(judged),
         check=check,
         details=visible(details[:LONG]),
         run=f"{facts}, {len(history.calls):,} operations",
-        driver=plan.driver,
+        driver=system.driver,
         blame=blame.for_error(error)
         if error
         else blame.for_verdict(check, wrong[check], anomaly, history, notes),
@@ -209,7 +210,7 @@ def write(
                 history,
                 trail,
                 notes,
-                is_simulated=plan.driver == "sim",
+                is_simulated=plan.driver.deterministic,
             )
         ),
         notes=(

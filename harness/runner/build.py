@@ -39,7 +39,14 @@ from weaklink.harness.base.options import (
 from weaklink.harness.base.plugins import of_checkout, own
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.checker import Checker, Online
-from weaklink.harness.contracts.driver import ClientWrapper, Driver, Setup, SystemSpec
+from weaklink.harness.contracts.driver import (
+    ClientWrapper,
+    Driver,
+    Setup,
+    SystemSpec,
+    select_driver,
+)
+from weaklink.harness.contracts.driver_kind import DriverCapabilities, DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.op_templates import operations
@@ -92,10 +99,14 @@ class Test(Struct, frozen=True):
     setup: Setup
     generator: Any
     checkers: Mapping[str, Checker]
-    has_processes: bool
     online: Online | None = None
     logs: Mapping[NodeId, Logs] = {}  # every node, with what it must not log
     exports: Mapping[str, Callable[[History, Path], None]] = {}  # see Workload.exports
+
+    @property
+    def capabilities(self) -> DriverCapabilities:
+        """The capabilities of the driver."""
+        return self.driver.kind.capabilities
 
 
 class _Parts(Struct):
@@ -196,7 +207,6 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
         ),
         generator=_generator(plan, parts, faults, online),
         checkers=_checkers(plan, parts, built.reports_state),
-        has_processes=has_processes(plan, built),
         online=online,
         logs=_logs(plan, built),
         exports=parts.load.exports,
@@ -261,7 +271,7 @@ def _add_faults(
     """Build the plan's faults, in which the names of `services` stand for their nodes."""
     from weaklink.nemesis.target import first_node, spelled_out
 
-    able = driver(plan, parts.system).able
+    able = driver(plan, parts.system).supported_actions
     for place, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
         if is_own(fault.name) and not to_run:
             continue
@@ -428,11 +438,12 @@ def _unlike(value: Any, parameter: Parameter) -> str | None:
 def driver(plan: Plan, built: System | None, lie: Lie | None = None) -> Driver:
     """The driver that a plan asks for, sim or live; programs are simulated in a world of their
     own, to which the `lie` has to be taken."""
-    if plan.driver == "sim" and isinstance(built, ExternalSystem):
-        from weaklink.harness.drivers.process_sim.driver import WorldDriver
+    kind = select_driver(plan.driver, built)
+    if kind is DriverKind.PROCESS_SIM:
+        from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 
-        return WorldDriver(plan, lie)
-    if plan.driver == "sim":
+        return ProcessSimDriver(plan, lie)
+    if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver
 
         return SimDriver()
@@ -441,22 +452,16 @@ def driver(plan: Plan, built: System | None, lie: Lie | None = None) -> Driver:
     return LiveDriver()
 
 
-def has_processes(plan: Plan, built: System) -> bool:
-    """Whether nodes are processes, with folders and logs, which may end by themselves: in a live
-    run all are, in a simulated one programs."""
-    return plan.driver == "live" or isinstance(built, ExternalSystem)
-
-
-def has_cores(plan: Plan) -> bool:
-    """Whether a plan's nodes are cores in the simulator, and no processes."""
-    return not has_processes(plan, system_of(plan))
+def driver_kind(plan: Plan) -> DriverKind:
+    """Return the driver that runs a plan. This may have to build the plan's system."""
+    return select_driver(plan.driver, system_of(plan) if plan.driver.deterministic else None)
 
 
 def simulates_own_code(plan: Plan, built: System) -> bool:
     """Whether code of the user's own decides a simulated history in the process that runs it."""
     names = [part.name for part in (plan.workload, *plan.nemesis)]
     names += [] if isinstance(built, ExternalSystem) else [plan.system.name]
-    return plan.driver == "sim" and any(map(is_own, names))
+    return plan.driver.deterministic and any(map(is_own, names))
 
 
 def dialect(name: str) -> Dialect:
@@ -681,9 +686,20 @@ def _over(options: Mapping[str, Any], to: Mapping[str, Any]) -> dict[str, Any]:
     return merged
 
 
-def describe_system(plan: Plan) -> SystemInfo:
-    """Return the system's display name and seeded bugs, without importing user code."""
-    return SystemInfo(system_name(plan), planted_in(plan))
+def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
+    """Describe a plan's system for reports, without importing user code.
+
+    `driver` is the driver that ran the plan, if that is known.
+    """
+    return SystemInfo(system_name(plan), driver or guess_driver_kind(plan), planted_in(plan))
+
+
+def guess_driver_kind(plan: Plan) -> DriverKind:
+    """Like `driver_kind`, but never import user code, and tolerate a plan that no longer builds."""
+    if plan.driver.deterministic and not is_own(plan.system.name):
+        with suppress(UserError):
+            return select_driver(plan.driver, system(spec(plan)))
+    return select_driver(plan.driver, None)
 
 
 def system_name(plan: Plan) -> str:
@@ -745,7 +761,7 @@ def _online(plan: Plan, load: Workload) -> Online | None:
     judges = [judge for judge in load.checkers.values() if hasattr(judge, "online")]
     if not plan.stop_on or not judges:
         return None
-    online: Online = judges[0].online(apart=plan.driver == "live")
+    online: Online = judges[0].online(apart=not plan.driver.deterministic)
     return online
 
 
@@ -764,7 +780,7 @@ def _generator(plan: Plan, parts: _Parts, faults: Package, online: Online | None
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
 
-    if has_processes(plan, parts.system) and plan.nemesis:
+    if select_driver(plan.driver, parts.system).capabilities.runs_processes and plan.nemesis:
         limited = gen.time_limit(plan.time_limit, faults.generator)
         whole = gen.concat(limited, gen.until(plan.time_limit))  # also where the faults end before
         acts = gen.concat(stoppable(whole), faults.final_generator)

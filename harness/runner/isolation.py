@@ -27,7 +27,7 @@ def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:
     is_bundled = plan.system.name in REGISTRY
     is_here = plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
     is_at_hand = plan.system.name.startswith("__main__:")  # which another process cannot import
-    if plan.driver != "live" or not is_here or is_at_hand or not unshare.may_take_rights():
+    if plan.driver.deterministic or not is_here or is_at_hand or not unshare.may_take_rights():
         return do(plan)
     return apart(do, plan)
 

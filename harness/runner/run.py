@@ -22,6 +22,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
 from weaklink.harness.contracts.driver import Ending, Status
+from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
@@ -118,7 +119,7 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
         return folder
 
     folder = None
-    if results and (test.has_processes or not retention.depends_on_result):
+    if results and (test.capabilities.runs_processes or not retention.depends_on_result):
         folder = open_directory(results)
 
     ran = _record(plan, test, folder, options.on_status)
@@ -142,7 +143,7 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
             )
     if folder is None:
         return outcome
-    is_redundant = passed or (is_known and plan.driver == "sim")
+    is_redundant = passed or (is_known and plan.driver.deterministic)
     if retention is Retention.NONE or (retention.depends_on_result and is_redundant):
         remove(folder)
         return outcome
@@ -183,7 +184,7 @@ def _record(
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
         _save_history(folder, test, history)
-        if test.has_processes and (error := disk_full_error(folder, ending)):
+        if test.capabilities.runs_processes and (error := disk_full_error(folder, ending)):
             ending = replace(
                 ending, node_failures=(), infrastructure_errors=(error, *ending.node_failures)
             )
@@ -202,9 +203,11 @@ def _drive(
     dead_end = DeadEnd() if isinstance(test.setup.system, ExternalSystem) else None
     path = folder.path if folder else None
     with ExitStack() as stack:
-        if path is None and (test.has_processes or _forbids_lines(test)):
+        if path is None and (test.capabilities.runs_processes or _forbids_lines(test)):
             path = Path(stack.enter_context(TemporaryDirectory(prefix="weaklink-")))
-        listener = Listener(steps, path, test.logs) if path and test.has_processes else None
+        listener = (
+            Listener(steps, path, test.logs) if path and test.capabilities.runs_processes else None
+        )
 
         def status(now: Status) -> None:
             if listener:
@@ -251,11 +254,11 @@ def _check(ran: _Ran) -> dict[str, Result]:
     if ran.is_without_dumps:
         checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
     checkers = node_reports.beside(checkers, ran.history, has_patterns=_forbids_lines(ran.test))
-    checked = check_all(checkers, ran.history) | _seen_by_driver(ran.ending, ran.test.has_processes)
+    checked = check_all(checkers, ran.history) | _seen_by_driver(ran.ending, ran.test.capabilities)
     for name, verdict in ran.plan.expect.items():
         if name not in checked and verdict != Verdict.VALID and ran.is_whole:
             why = node_reports.NOTHING.get(
-                name, f"no such check is made by the {ran.plan.driver} driver"
+                name, f"no such check is made by the {ran.test.driver.kind} driver"
             )
             checked[name] = Result(Verdict.UNKNOWN, why)
     return checked
@@ -293,14 +296,14 @@ def check_all(
     return results
 
 
-def _seen_by_driver(ending: Ending, has_processes: bool) -> dict[str, Result]:
+def _seen_by_driver(ending: Ending, driver: DriverCapabilities) -> dict[str, Result]:
     """Return the results that only the driver can give.
 
     These are `invariants` for simulated state machines, and `nodes` for processes.
     """
     if ending.violation is not None:
         return {"invariants": Result.invalid(error_finding(ending.violation))}
-    if not has_processes:
+    if not driver.runs_processes:
         checked = {"checked": ending.figures.get("invariants_checked", 0)}
         return {"invariants": Result(Verdict.VALID, data=checked)}
     errors = ending.node_failures or ending.infrastructure_errors
@@ -324,7 +327,7 @@ def _outcome(
         plan=plan.name,
         title=plan.title,
         seed=plan.seed,
-        driver=plan.driver,
+        driver=ran.test.driver.kind,
         started=started.isoformat(),
         folder=None,
         results=judged,
@@ -402,7 +405,7 @@ def _keep_trail(
     from weaklink.harness.report.plots.swimlanes import index_calls, seen_in
 
     plan, history, ending = ran.plan, ran.history, ran.ending
-    if ran.test.has_processes or Secrets(plan):  # messages may hold secrets
+    if ran.test.capabilities.runs_processes or Secrets(plan):  # messages may hold secrets
         return []
     anomalies = next((results[name].anomalies for name in decisive(outcome.results)), ())
     order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
@@ -442,7 +445,7 @@ def _draw(
             ran.plan,
             ran.history,
             results,
-            system=build.describe_system(ran.plan),
+            system=build.describe_system(ran.plan, ran.test.driver.kind),
             judged=outcome.results,
             duration=outcome.duration_s,
             command=outcome.command,

@@ -14,6 +14,8 @@ from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     SimulationSupport,
@@ -230,7 +232,8 @@ def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
 
 def of_driver(plan: Plan, system: System | None) -> Mistakes:
     """Mistakes in the driver, its hosts, costs and options."""
-    if plan.hosts != "local" and plan.driver == "sim":
+    driver = select_driver(plan.driver, system).capabilities
+    if plan.hosts != "local" and not driver.supports_hosts:
         yield "hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)"
     is_ours = system is not None and not isinstance(system, ExternalSystem)
     if plan.options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
@@ -239,13 +242,13 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
     for name in ("depth", "choices"):
         if name in plan.options and is_ours:
             yield f"options.{name}", "only simulated programs have such a schedule"
-    if plan.costs and plan.driver == "live":
-        yield "costs", "only the simulator knows costs: a live run takes the time that it takes"
+    if plan.costs and not driver.supports_service_times:
+        yield "costs", "only the simulator of state machines supports service times"
     elif system:
         yield from service_time.mistakes(plan.costs, system)
     if isinstance(system, ExternalSystem):
         yield from _of_database(plan, system)
-    elif system and plan.driver == "live" and plan.system.name.startswith("__main__:"):
+    elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
         what = f"each node imports {short_name(plan.system.name)}: put it into a module of its own"
         yield "system", what
     if isinstance(system, StdioSystem):
@@ -256,7 +259,7 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
 def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
     """What nobody can do with a program of others'."""
     name, disk = database.name, plan.options.get("disk")
-    if plan.driver == "sim":
+    if select_driver(plan.driver, database) is DriverKind.PROCESS_SIM:
         parts = [database.service_of(node) for node in everyone(database)]
         unable = (p.name for p in parts if p.capabilities.simulation is SimulationSupport.NONE)
         if other := next(unable, ""):
@@ -278,7 +281,7 @@ def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
 def _of_speaking(plan: Plan, system: System) -> Mistakes:
     """What nobody can do with programs that speak by lines."""
     nodes = f"nodes of {system.name!r}"
-    if plan.driver == "sim":
+    if plan.driver not in system.drivers:
         yield "driver", f"{nodes} are programs, which cannot be simulated: `driver: live`"
     if plan.hosts != "local":
         yield "hosts", f"{nodes} run on this machine, where all links can be cut: `local`"
@@ -310,7 +313,7 @@ def _of_options(plan: Plan) -> Mistakes:
         if name not in known:
             yield f"options.{name}", f"unknown option {name!r}: {nearest(name, known)}"
     try:
-        if plan.driver == "sim":
+        if plan.driver.deterministic:
             Sim.of(plan.options)
         else:
             Live.of(plan.options, plan.nodes + 1)  # with a manager, so that every port fits

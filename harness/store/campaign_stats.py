@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.history.assertions import Reached, add
 from weaklink.harness.store.run_directory import HISTORY, PLAN, RESULTS, decoded
 from weaklink.harness.store.run_result import Judged, RunResult, headline
@@ -119,7 +120,8 @@ class Tally(Struct, omit_defaults=True):
 def setting(run: RunResult | Kept) -> str:
     """What a run put to the test: its plan, its driver, and what its command changed in the plan.
     Runs of one setting differ only in their seeds, and in the code that is tested."""
-    return f"{run.plan} --driver {run.driver}{''.join(_CHANGES.findall(run.command))}"
+    mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
+    return f"{run.plan} --driver {mode}{''.join(_CHANGES.findall(run.command))}"
 
 
 def is_again(command: str) -> bool:

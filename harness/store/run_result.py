@@ -15,6 +15,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Attempt, Quote, Result, Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.assertions import Reached
 from weaklink.harness.store.signature import LOOKED_AT, reason
@@ -66,7 +67,7 @@ class RunResult(Struct, frozen=True):
     plan: str
     title: str
     seed: int
-    driver: str
+    driver: DriverKind
     started: str
     folder: Path | None
     results: Mapping[str, Judged]

@@ -10,7 +10,7 @@ import pytest
 
 from weaklink.harness.contracts.nemesis import ACTIONS
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.process_sim.driver import WorldDriver
+from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.testing.driver_conformance import (
     OF_PROGRAMS,
@@ -40,7 +40,7 @@ def test_driver_gives_processes_one_client_where_a_plan_has_a_pipeline(
 @pytest.mark.parametrize("group", [*PROMISES, "pipeline"])
 def test_simulated_world_keeps_the_promises_for_programs(group: str, tmp_path: Path) -> None:
     if group == "pipeline":
-        keep(WorldDriver, tmp_path, processes_share_a_client, pipeline=2, **PROGRAM)
+        keep(ProcessSimDriver, tmp_path, processes_share_a_client, pipeline=2, **PROGRAM)
     else:
         promises = filter(None, (OF_PROGRAMS.get(one, one) for one in PROMISES[group]))
-        keep(WorldDriver, tmp_path, *promises, **PROGRAM)
+        keep(ProcessSimDriver, tmp_path, *promises, **PROGRAM)

@@ -28,6 +28,7 @@ from weaklink.harness.cli.failure_db import FailedRuns, Saved
 from weaklink.harness.cli.progress import LINE_EVERY
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Result
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.fuzz import ROUNDS, drawn, drawn_settings, drawn_values, promising
 from weaklink.harness.fuzz.fault_schedules import unpromised
@@ -46,8 +47,9 @@ from weaklink.harness.store.run_directory import ask_inside, folder_name, load_o
 from weaklink.harness.store.run_result import RunResult, gist, judge
 from weaklink.harness.store.triage import morning
 
-SHRINKING = {"sim": 60 * SECOND, "live": 600 * SECOND}  # for one failure, at most
-FIT = {"sim": 0, "live": 10}  # runs into that time, at least: fewer live ones find nothing smaller
+SHRINKING = {DriverMode.SIM: 60 * SECOND, DriverMode.LIVE: 600 * SECOND}  # per failure, at most
+# The runs that must fit into that time. Fewer live runs find nothing smaller.
+FIT = {DriverMode.SIM: 0, DriverMode.LIVE: 10}
 SHARE = 0.25  # of a campaign's time, for all failures together
 RETRIES = 5  # seeds that an example of an earlier failure is given: its moment may have moved
 SHOWN = 3  # states that no fault met, and reasons why nobody knows
@@ -296,8 +298,9 @@ class _Campaign:
                 # Some of it is for the smallest run and its pictures, and for the next failure.
                 share = min(left / 2, rest / max(1.5, len(self._to_shrink)))
                 failed = self._to_shrink.pop(0)
-                limit = min(SHRINKING[failed.driver], round(share * SECOND))
-                if limit < FIT[failed.driver] * failed.duration_s * SECOND:
+                mode = failed.driver.capabilities.mode
+                limit = min(SHRINKING[mode], round(share * SECOND))
+                if limit < FIT[mode] * failed.duration_s * SECOND:
                     continue
                 self._shrinking[failed.failure] = limit / SECOND
                 assert failed.folder is not None

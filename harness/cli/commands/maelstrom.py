@@ -17,6 +17,7 @@ from weaklink.harness.base.durations import SECOND, typed
 from weaklink.harness.base.errors import PlanError, nearest
 from weaklink.harness.base.exit_codes import worst_across
 from weaklink.harness.cli.commands import run
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import program
@@ -125,7 +126,7 @@ def plan_of(flags: Flags) -> Plan:
                 if value is not None and option in known  # as there, others have no effect
             },
         ),
-        driver="live",
+        driver=DriverMode.LIVE,
         nodes=flags.node_count,
         concurrency=read("concurrency", lambda text: _clients(text, flags), flags.concurrency, 1),
         rate=flags.rate,

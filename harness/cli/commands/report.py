@@ -15,10 +15,11 @@ from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.commands.run import plain, write_index
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.contracts.checker import Result, Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import describe_system, system_name
+from weaklink.harness.runner.build import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.repro_command import replay_command
 from weaklink.harness.runner.run import check_all, of_a_part
 from weaklink.harness.store.run_directory import StoredRun, ask_inside, load_run
@@ -50,7 +51,7 @@ def redraw(name: str) -> int:
         plan,
         again.run.history,
         again.results,
-        system=describe_system(plan),
+        system=describe_system(plan, _driver_of(again.run)),
         judged=again.judged,
         duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
         warning="; ".join(again.notes),
@@ -94,7 +95,7 @@ def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
         raise UserError(f"{folder}: {'; '.join(again.notes)}; judge it with --model")
     code = worst_within([judgement.exit for judgement in again.judged.values()])
     if json:
-        say_json(plain(again.run.plan, folder, again.judged, code))
+        say_json(plain(again.run.plan, _driver_of(again.run), folder, again.judged, code))
         return code
     summary = paragraph.verdicts(system_name(again.run.plan), again.judged, code)
     said = clean(headline(again.judged))
@@ -161,3 +162,9 @@ def _ended(run: StoredRun) -> tuple[str, ...]:
         notes = [str(note).splitlines()[0] for note in run.results.get("notes", ()) if note]
         return (": ".join(["this run broke off", *notes[:1]]),)
     return ()
+
+
+def _driver_of(run: StoredRun) -> DriverKind:
+    """Return the driver in a saved run's results, or the likely one if the run did not finish."""
+    saved = run.results.get("driver")
+    return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(run.plan)

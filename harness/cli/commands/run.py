@@ -13,21 +13,17 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, typed
 from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.base.exit_codes import (
-    EXIT_OK,
-    EXIT_WRONG,
-    worst_across,
-    worst_within,
-)
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WRONG, worst_across, worst_within
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted, progress
 from weaklink.harness.cli.terminal import say, say_json
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import everyone
-from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import load_plan, system_of
+from weaklink.harness.runner.build import driver_kind, load_plan, system_of
 from weaklink.harness.runner.isolation import patience, with_rights
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, replay_command, run_command
@@ -124,7 +120,7 @@ def _quietly(
 def _say(outcome: RunResult, plan: Plan, *, json: bool) -> None:
     if json:
         error = {"error": asdict(outcome.error)} if outcome.error else {}
-        say_json(plain(plan, outcome.folder, outcome.results, outcome.exit) | error)
+        say_json(plain(plan, outcome.driver, outcome.folder, outcome.results, outcome.exit) | error)
     else:
         summary.say_run(outcome, plan)
 
@@ -165,15 +161,15 @@ def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> i
     command = replay_command(folder, plan)
     outcome = one(plan, flags, json=False, command=command)
     finish([outcome], flags.results, None)
-    same = _compare(folder, outcome) if plan.driver == "sim" else EXIT_OK
+    same = _compare(folder, outcome) if plan.driver.deterministic else EXIT_OK
     return worst_within([outcome.exit, same])
 
 
 def _to_debug(plan: Plan, node: str, at: str) -> tuple[str, Nanos]:
     """Which node is stopped, and when. Raises UserError where that cannot be done."""
-    if plan.driver != "sim":
+    if not plan.driver.deterministic:
         raise UserError("--debug: this run is live, and only simulated ones can be stopped")
-    if plan.system.name not in (PROGRAM, SERVICES):
+    if not driver_kind(plan).capabilities.supports_debugger:
         raise UserError(f"--debug: {plan.system.name} has no processes: only programs are stopped")
     nodes = everyone(system_of(plan))
     if node not in nodes:
@@ -219,13 +215,13 @@ def _failures(outcomes: Sequence[RunResult]) -> list[str]:
 
 
 def plain(
-    plan: Plan, folder: Path | None, results: Mapping[str, Judged], code: int
+    plan: Plan, driver: DriverKind, folder: Path | None, results: Mapping[str, Judged], code: int
 ) -> dict[str, Any]:
     """A run as `--json` prints it: each check's verdict, what was expected, and the cause."""
     return {
         "plan": plan.name,
         "seed": plan.seed,
-        "driver": plan.driver,
+        "driver": driver,
         "folder": str(folder) if folder else None,
         "results": {
             name: {"verdict": one.verdict, "expected": one.expected, "cause": one.cause}

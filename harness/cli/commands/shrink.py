@@ -23,6 +23,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import attempt, outcome_of
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Result, Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.fuzz.shrinker import (
     Failed,
     explicit,
@@ -117,9 +118,9 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     plan = build.load_plan(folder / "plan.yaml", to_run=True, is_saved=True)
     looked, wrong = _shown(folder, plan, stored.results.get("results", {}))
     took = stored.results.get("duration_s", 0.0)
-    if plan.driver == "live":  # some time is for the runs of the smallest plan
+    if not plan.driver.deterministic:  # some time is for the runs of the smallest plan
         seconds -= min(seconds / 2, AGAIN * took)
-    has_schedule = plan.driver == "sim" and not build.has_cores(plan)
+    has_schedule = build.driver_kind(plan).capabilities.controls_schedule
     first = _first(looked, stored, wrong)
     tries = _Tries(wrong, first, longest=max(LONGEST, TIMES * took))
     path, flags = folder / SHRUNK, plan_loader.Flags(results=results)
@@ -162,7 +163,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     if choices is not None:
         made = len(decode(contents(folder / CHOICES))) if (folder / CHOICES).exists() else 0
         gain += f"; {len(choices) or 'none'} of {made:,} random delays and switches remain"
-    if small.driver == "live":  # another time it may come out otherwise
+    if not small.driver.deterministic:  # another time it may come out otherwise
         gain += f"; fails in {shown} of {AGAIN} runs"
     elif not shown and outcome.exit != EXIT_BROKEN:
         why = "something outlives a run, or depends on the order of a set"
@@ -228,7 +229,7 @@ def _ran(small: Plan, again: str, results: Path, tries: _Tries) -> tuple[RunResu
     ((_, _, came),) = carry_out(do, [small], 1, patience)
     outcome = outcome_of(came, small, again)
     shown = int(tries.is_shown(outcome))
-    for _ in range(AGAIN - 1 if small.driver == "live" else 0):
+    for _ in range(0 if small.driver.deterministic else AGAIN - 1):
         if shown:
             shown += tries.once(small) is not None
         else:
@@ -284,7 +285,7 @@ class _Tries:
         """The plan's run, if it shows the failure. Live, two of three runs have to: one may be
         luck."""
         run = self._hastily(plan) if self._is_early() else self.once(plan)
-        if run and plan.driver == "live":
+        if run and not plan.driver.deterministic:
             run = self.once(plan) or self.once(plan)
         if run is None or run.faults > self._first.faults or run.ops > self._first.ops:
             return None
@@ -295,7 +296,7 @@ class _Tries:
         """Whether simulated cores show the failure before their recovery begins."""
         best = self.best
         is_early = best.until is not None and best.until <= best.plan.time_limit
-        return is_early and build.has_cores(best.plan)
+        return is_early and build.driver_kind(best.plan) is DriverKind.SIM
 
     def _hastily(self, plan: Plan) -> Failed | None:
         """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant
@@ -310,7 +311,7 @@ class _Tries:
         self.count += 1
         seen: list[tuple[History, Mapping[str, Result]]] = []
         try:
-            is_live = plan.driver == "live"
+            is_live = not plan.driver.deterministic
             with TemporaryDirectory() if is_live else _within(self._longest) as folder:
                 outcome = run_plan(
                     plan,

@@ -140,12 +140,11 @@ class Cluster(ABC):
     def poll_triggers(self) -> None:
         """Start to watch the nodes' logs and files, if a fault is triggered by them."""
         for member in self._nodes.values() if self.awaited.has(*OF_PROGRAMS) else ():
-            is_simulated = isinstance(self.hosts, SimulatedHosts)
             if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch(member.name, self.roles):
                 continue
             self._supervisor.run_in_background(
                 look_out(
-                    self.awaited, member.name, member.host, member.runs, is_simulated=is_simulated
+                    self.awaited, member.name, member.host, member.runs, self.hosts.capabilities
                 )
             )
 

@@ -28,6 +28,7 @@ from weaklink.harness.contracts.driver import (
     Steps,
     Wake,
 )
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import (
     ACTIONS,
     Outcome,
@@ -49,8 +50,8 @@ class LiveDriver:
     What a plan may say to it: harness.drivers.live.options.
     """
 
-    name = "live"
-    able = ACTIONS
+    kind = DriverKind.LIVE
+    supported_actions = ACTIONS
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """Run one test. SIGINT and SIGTERM end it with KeyboardInterrupt, once all is reaped;

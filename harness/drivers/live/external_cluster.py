@@ -53,7 +53,6 @@ from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ProgramClocks
 from weaklink.harness.drivers.live.hosts.host import distinct
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.infrastructure import select_fabric
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.options import Options
@@ -86,9 +85,11 @@ class ExternalCluster(Cluster):
             base_port=options.base_port,
             is_local=setup.hosts == "local",
         )
-        self._is_simulated = isinstance(self.hosts, SimulatedHosts)
-        self._clocks = ProgramClocks(setup.nemesis, is_simulated=self._is_simulated)
-        self._disks = ProgramDisks(setup.nemesis, SIMULATED if self._is_simulated else options.disk)
+        hosts = self.hosts.capabilities
+        self._clocks = ProgramClocks(setup.nemesis, hosts)
+        self._disks = ProgramDisks(
+            setup.nemesis, SIMULATED if hosts.controls_disks else options.disk
+        )
         self._launcher = ExternalLauncher(
             setup, database, self.network, self._disks, self._clocks, self.ills
         )
@@ -116,7 +117,13 @@ class ExternalCluster(Cluster):
         self.origin = time.monotonic_ns()
         for member in self._nodes.values():
             self._supervisor.run_in_background(
-                poll_role(member, database, network, self.roles, is_simulated=self._is_simulated)
+                poll_role(
+                    member,
+                    database,
+                    network,
+                    self.roles,
+                    self.hosts.capabilities.role_poll_interval_s,
+                )
             )
 
     async def close(self) -> None:

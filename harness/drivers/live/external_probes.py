@@ -26,8 +26,7 @@ from weaklink.harness.drivers.live.ports import elsewhere
 from weaklink.harness.faults.injection import Roles
 
 READY_INTERVAL_S = 0.05
-ROLE_INTERVAL_S = 0.25
-SIMULATED_ROLE_INTERVAL_S = 1.0  # More frequent queries would dominate a simulated run.
+CONFIRM_LEADER_AFTER_S = 0.25
 PROBE_TIMEOUT_S = 1.0
 SETTLE_TIME_S = 1.0  # A node without ports counts as ready once it has run for this long.
 
@@ -134,8 +133,7 @@ async def poll_role(
     database: ExternalSystem,
     network: ExternalNetwork,
     roles: Roles,
-    *,
-    is_simulated: bool,
+    interval_s: float,
 ) -> None:
     """Keep a node's entry in `roles` current, and route the ports that it opens. Never returns.
 
@@ -143,7 +141,6 @@ async def poll_role(
     from before and after an election. A term's leader is therefore recorded in the history only
     after two identical responses in a row.
     """
-    interval_s = SIMULATED_ROLE_INTERVAL_S if is_simulated else ROLE_INTERVAL_S
     has_terms = database.service_of(member.name).capabilities.has_terms
     role: Role | None = None
     while True:
@@ -161,7 +158,7 @@ async def poll_role(
             InfrastructureError
         ):  # The machine is busy. The next poll retries.
             await network.route_new_ports(member)
-        await asyncio.sleep(interval_s if is_sure else ROLE_INTERVAL_S)
+        await asyncio.sleep(interval_s if is_sure else CONFIRM_LEADER_AFTER_S)
 
 
 async def _failure_reason(check: Awaitable[bool]) -> str:

@@ -23,6 +23,7 @@ from weaklink.harness.contracts.nemesis import ClockFault, Nemesis, Outcome, mov
 from weaklink.harness.drivers.live import clocks, node_faults
 from weaklink.harness.drivers.live.control_channel import ClockShows
 from weaklink.harness.drivers.live.control_file import mapped, words
+from weaklink.harness.drivers.live.hosts.host import HostCapabilities
 from weaklink.harness.drivers.live.hosts.probe import which
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.native_build import built
@@ -39,8 +40,8 @@ _GO = b"\xff Go buildinf:"
 class ProgramClocks:
     """Moves the clocks of one run's nodes."""
 
-    def __init__(self, nemesis: Nemesis, *, is_simulated: bool = False) -> None:
-        self._preloads = moves_clocks(nemesis) and not is_simulated
+    def __init__(self, nemesis: Nemesis, hosts: HostCapabilities) -> None:
+        self._preloads = moves_clocks(nemesis) and not hosts.controls_clocks
 
     async def make_ready(self, member: Member, programs: Sequence[str]) -> dict[str, str]:
         """The environment in which a node that consists of these programs has to start. Raises

@@ -15,17 +15,20 @@ from contextlib import suppress
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
 from weaklink.harness.history.node_state import NodeId
 
 EVERY = 0.002  # seconds between two looks, at least
 SHARE = 0.05  # of the controller's time that the looks at one node may take
-SIMULATED = 0.05  # seconds between two looks in a simulated world, where a look takes no time
 
 
 async def look_out(
-    awaited: Awaited, node: NodeId, host: Host, runs: Callable[[], bool], *, is_simulated: bool
+    awaited: Awaited,
+    node: NodeId,
+    host: Host,
+    runs: Callable[[], bool],
+    capabilities: HostCapabilities,
 ) -> None:
     """Tell `awaited` what a node logs and writes from now on, while it `runs`. Never returns."""
     log, data = (os.path.join(host.folder(node), name) for name in ("node.log", "data"))
@@ -38,11 +41,10 @@ async def look_out(
                 read, more = await host.call(host_files.grown, log, read)
                 awaited.log(node, more)
             if awaited.has(CREATES, WRITES) and runs():
-                # Inodes and times of real files would differ from one simulated run to the next.
-                now = await host.call(host_files.marks, data, not is_simulated)
+                now = await host.call(host_files.marks, data, capabilities.exposes_file_metadata)
                 for path, mark in now.items() if before is not None else ():
                     if (old := (before or {}).get(path)) != mark:
                         awaited.file(node, path, is_new=old is None or old[0] != mark[0])
                 before = now
         took = time.monotonic() - begun
-        await asyncio.sleep(SIMULATED if is_simulated else max(EVERY, took / SHARE))
+        await asyncio.sleep(capabilities.trigger_poll_interval_s or max(EVERY, took / SHARE))

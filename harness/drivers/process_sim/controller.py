@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.contracts.driver import Command, Status
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts.simulated import ask
 from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, Step, commands, encode
@@ -50,7 +51,7 @@ def main() -> None:
     os.environ["PYTHONPATH"] = os.environ.pop(THEIRS)  # all that is started here has the user's
     setup, folder, lie = pickle.loads(ask("plan"))
     if isinstance(setup, Plan):
-        setup = build.test(replace(setup, driver="live", hosts="local"), lie).setup
+        setup = build.test(replace(setup, driver=DriverMode.LIVE, hosts="local"), lie).setup
     setup = replace(setup, hosts="simulated", folder=folder)
 
     def on_status(status: Status) -> None:

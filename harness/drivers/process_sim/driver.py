@@ -20,6 +20,7 @@ from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
 from weaklink.harness.contracts.system import System, everyone
@@ -69,13 +70,13 @@ def visible(environment: Mapping[str, str]) -> dict[str, str]:
     return {name: environment[name] for name in PASSED_ON if name in environment} | SAME
 
 
-class WorldDriver:
+class ProcessSimDriver:
     """Runs one test of a `plan` whose nodes are programs, in simulated time. Its clients are told
     the `lie`. The controller builds the test again; without a plan it is sent the setup itself,
     which then has to be picklable."""
 
-    name = "sim"
-    able = ACTIONS
+    kind = DriverKind.PROCESS_SIM
+    supported_actions = ACTIONS
 
     def __init__(self, plan: Plan | None = None, lie: Lie | None = None) -> None:
         self._plan, self._lie = plan, lie

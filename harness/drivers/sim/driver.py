@@ -23,6 +23,7 @@ from weaklink.harness.contracts.driver import (
     Stop,
     Wake,
 )
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import ACTIONS, OF_PROGRAMS, Action, Administer, Outcome
 from weaklink.harness.contracts.state_machine import unlike
 from weaklink.harness.contracts.system import NoInvariants, StateMachineSystem
@@ -57,8 +58,8 @@ _DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.faults.inj
 class SimDriver:
     """Runs one test in the simulator. Writes nothing unless `setup.folder` is given."""
 
-    name = "sim"
-    able = ACTIONS - OF_PROGRAMS
+    kind = DriverKind.SIM
+    supported_actions = ACTIONS - OF_PROGRAMS
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """Run a test, as `Driver.drive` specifies.

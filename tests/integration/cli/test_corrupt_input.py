@@ -16,6 +16,7 @@ from weaklink import MODELS
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
@@ -33,7 +34,7 @@ CLEAR = (0, 1, 2, 254)  # exit codes of a verdict, and of what cannot be read
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a short run."""
     plan = load_plan(bundled_plan("toy-split-brain"))
-    short = replace(plan, time_limit=SECOND, driver="sim")
+    short = replace(plan, time_limit=SECOND, driver=DriverMode.SIM)
     results = tmp_path_factory.mktemp("results")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("weaklink.harness.report.draw", lambda *_, **__: [])

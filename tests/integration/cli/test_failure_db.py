@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.cli.commands.shrink import Smaller
 from weaklink.harness.cli.failure_db import FailedRuns, remember, saved
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.schema import Named, Plan, dump_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.store.run_directory import SHRUNK
@@ -26,7 +27,7 @@ def failed(
         plan=PLAN.name,
         title="",
         seed=day,
-        driver="sim",
+        driver=DriverKind.SIM,
         started=f"2027-01-0{day}T00:00:00+00:00",
         folder=folder,
         results={},
@@ -85,7 +86,7 @@ def test_a_failure_of_another_system_or_of_a_planted_bug_is_not_tried(tmp_path: 
     slow = replace(PLAN, system=Named("toy", {"timeout": "9s"}))
     remember({LOST: failed(small=put(tmp_path / "one/9" / SHRUNK, slow), plan=slow)}, tmp_path)
     assert not found(tmp_path, PLAN) and found(tmp_path, slow) and found(tmp_path, PLAN, slow)
-    assert not found(tmp_path, replace(slow, driver="live"))
+    assert not found(tmp_path, replace(slow, driver=DriverMode.LIVE))
     counter = load_plan({"system": "zookeeper", "workload": "counter"})
     planted = replace(counter, workload=Named("counter", {"bug": "counter-again"}))
     remember(

@@ -19,6 +19,7 @@ from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import (
     Answered,
     Asked,
@@ -240,7 +241,7 @@ def plan_of(**fields: Any) -> Plan:
 
 
 def test_database_cannot_be_simulated() -> None:
-    said = dict(build.validate(plan_of(driver="sim")))["driver"]
+    said = dict(build.validate(plan_of(driver=DriverMode.SIM)))["driver"]
     assert said.startswith("'etcd' cannot be simulated, as ")
     assert said.endswith(": `driver: live`")
 

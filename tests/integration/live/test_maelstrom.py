@@ -19,6 +19,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.notes import NoteCode
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import Cut
 from weaklink.harness.drivers.live.stdio_cluster import Parcel, Wires
 from weaklink.harness.plan.schema import Named, Plan, Require
@@ -54,7 +55,7 @@ def run(results: Path, program: Path, *, workload: str = "echo", **parts: Any) -
         name="maelstrom",
         system=Named("maelstrom", system),
         workload=Named(workload),
-        driver="live",
+        driver=DriverMode.LIVE,
         require=Require(1, 0, 0),
         **{**defaults, **parts},
     )

@@ -20,6 +20,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Kill, Mend, Pause, Shape, Start
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts import probe
@@ -233,7 +234,7 @@ def test_without_netem_delays_go_through_the_proxy_and_those_of_a_database_are_r
         name="slow",
         system=Named("toy"),
         workload=Named("register"),
-        driver="live",
+        driver=DriverMode.LIVE,
         hosts="namespaces",
         nemesis=(slow,),
         time_limit=SECOND // 2,

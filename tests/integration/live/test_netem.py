@@ -12,6 +12,7 @@ from tests.support.live.driver_on_hosts import Over
 from tests.support.live.slow_machine import observed
 from tests.support.live.ssh_servers import Sshds, run, sshds
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Mend, Shape
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.testing.driver_conformance import PAIR, Telling, act, ask
@@ -127,7 +128,7 @@ def test_links_of_a_real_database_are_delayed(tmp_path: Path, token: str) -> Non
         name="redis",
         system=Named("redis"),
         workload=Named("register", {"keys": 2}),
-        driver="live",
+        driver=DriverMode.LIVE,
         hosts="namespaces",
         nemesis=(
             Named("packet", {"targets": ["n1"], "delay": "50ms", "at": "1s", "duration": "3s"}),

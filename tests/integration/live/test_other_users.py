@@ -16,6 +16,7 @@ from tests.support.live.leaked_processes import processes
 from tests.support.live.slow_machine import observed
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.notes import NoteCode
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.connections import Codec
 from weaklink.harness.drivers.live.network.proxy_fabric import Proxied
@@ -68,7 +69,7 @@ def test_port_scan_web_requests_and_forged_frames_change_no_verdict_and_are_coun
         name="neighbours",
         system=Named("toy", {}),
         workload=Named("register", {"keys": 3}),
-        driver="live",
+        driver=DriverMode.LIVE,
         nodes=1,
         time_limit=SECOND,
         rate=100.0,
@@ -95,7 +96,7 @@ def test_nobody_else_writes_to_redis_or_reads_its_password(
         name="neighbours",
         system=Named("redis", {}),
         workload=Named("cas-register", {"keys": 3}),
-        driver="live",
+        driver=DriverMode.LIVE,
         time_limit=2 * SECOND,
         rate=60.0,
         concurrency=4,

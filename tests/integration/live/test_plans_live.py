@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from tests.conftest import able
 from tests.support.live.slow_machine import observed
 from tests.support.seeds import Seeds
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.runner.run_options import Retention
@@ -50,7 +51,7 @@ APART = ["zookeeper-stale-reads", "craq-partition", "raft-storm", "chain-partiti
 @pytest.mark.parametrize("name", [*APART, "toy-split-brain"])
 def test_plan_in_namespaces_comes_out_as_it_expects(name: str, tmp_path: Path) -> None:
     plan = load_plan(bundled_plan(name))
-    plan = replace(plan, driver="live", hosts="namespaces", seed=4)
+    plan = replace(plan, driver=DriverMode.LIVE, hosts="namespaces", seed=4)
     outcome = observed(plan, tmp_path)
     assert not {n: j for n, j in outcome.results.items() if j.exit}
     takes_netem = name in ("craq-packet", "raft-storm")  # which delay, double or reorder

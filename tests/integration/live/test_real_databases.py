@@ -13,6 +13,7 @@ from tests.support.live.slow_machine import observed
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Named, Plan, Require
 from weaklink.harness.store.run_result import RunResult
 
@@ -30,7 +31,7 @@ def plan(system: str, workload: Named, *nemesis: Named, **fields: Any) -> Plan:
         if "system_options" not in fields
         else Named(system, fields.pop("system_options")),
         workload=workload,
-        driver="live",
+        driver=DriverMode.LIVE,
         nemesis=nemesis,
         recovery=4 * SECOND,
         **fields,

@@ -22,6 +22,7 @@ from tests.support.live.slow_machine import observed
 from tests.support.live.ssh_servers import Sshds, run, sshds
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import Pause
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
@@ -192,7 +193,7 @@ def test_system_of_ones_own_runs_there(
 def over(name: str, there: Sshds) -> Plan:
     """A bundled plan over these hosts."""
     plan = load_plan(bundled_plan(name))
-    return replace(plan, driver="live", hosts=tuple(there.hosts), seed=3)
+    return replace(plan, driver=DriverMode.LIVE, hosts=tuple(there.hosts), seed=3)
 
 
 def lost(there: Sshds, results: Path, strike: Callable[[], None]) -> tuple[str, Path]:

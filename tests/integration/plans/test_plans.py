@@ -12,6 +12,7 @@ from tests.conftest import LATER
 from tests.support.paths import ROOT, bundled_system_plans
 from tests.support.seeds import Seeds
 from weaklink.harness.base.errors import OUTCOMES
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Named
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
@@ -37,7 +38,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 )
 def test_plan_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):
-        plan = replace(load_plan(path), seed=seed, driver="sim")
+        plan = replace(load_plan(path), seed=seed, driver=DriverMode.SIM)
         outcome = run_plan(plan, RunOptions(started=STARTED))
         wrong = {name: j for name, j in outcome.results.items() if j.exit}
         if seed != 1:  # under some seeds too little happens for any verdict, or nobody can be hit

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.conftest import LATER
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -30,7 +31,7 @@ LONG = (
 )
 def test_plan_of_a_recipe_comes_out_as_it_expects(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):
-        plan = replace(load_plan(path), seed=seed, driver="sim")
+        plan = replace(load_plan(path), seed=seed, driver=DriverMode.SIM)
         outcome = run_plan(plan, RunOptions(started=STARTED))
         assert not {name: j for name, j in outcome.results.items() if j.exit}
         assert outcome.results["stats"].data["count"] <= MOST_OPS

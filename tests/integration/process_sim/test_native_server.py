@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.hosts.probe import path
 from weaklink.harness.drivers.process_sim.host import Process
 from weaklink.harness.drivers.process_sim.native_server import Beside
@@ -98,7 +99,7 @@ def test_it_can_be_killed_when_it_has_done_its_work_and_has_not_answered(tmp_pat
 
 
 def plan(**fields: object) -> Plan:
-    return Plan(name="x", driver="sim", workload=Named("register"), **fields)  # type: ignore[arg-type]
+    return Plan(name="x", driver=DriverMode.SIM, workload=Named("register"), **fields)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("name", ["etcd", "postgres", "redis", "galera"])

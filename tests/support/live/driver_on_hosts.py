@@ -15,7 +15,7 @@ class Over:
     """Drives every test on these hosts, with these options besides its own."""
 
     name = "live"
-    able = LiveDriver.able
+    supported_actions = LiveDriver.supported_actions
 
     def __init__(
         self, hosts: str | tuple[str, ...], options: Mapping[str, Any] | None = None

@@ -173,12 +173,33 @@ class Host(Protocol):
         ...
 
 
+class HostCapabilities(Struct, frozen=True, kw_only=True):
+    """What the hosts of a run provide, and how the controller should poll their nodes.
+
+    Attributes:
+        controls_clocks: Whether the hosts can change a program's clock without a preloaded library.
+        controls_disks: Whether the hosts implement disk faults themselves.
+        exposes_file_metadata: Whether inode numbers and timestamps may be used to detect changes to
+            files. In a simulation, they would differ between runs with the same seed.
+        role_poll_interval_s: The time between two queries for a node's role.
+        trigger_poll_interval_s: The time between two scans of a node's log and files. None adapts
+            it to the time that a scan takes.
+    """
+
+    controls_clocks: bool = False
+    controls_disks: bool = False
+    exposes_file_metadata: bool = True
+    role_poll_interval_s: float = 0.25
+    trigger_poll_interval_s: float | None = None
+
+
 class Hosts(Protocol):
     """All hosts of a run. `kind` is "local", "namespaces" or "ssh"; `token` is the run's short name
     in that of whatever it makes on them; `own` is the controller's host, whose address is where
     nodes reach the controller; `of` says where each node and manager lives."""
 
     kind: str
+    capabilities: HostCapabilities
     token: str
     own: Host
     of: Mapping[NodeId, Host]

@@ -31,6 +31,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
     Here,
     Host,
+    HostCapabilities,
     Pipe,
     Task,
 )
@@ -191,6 +192,7 @@ class LocalHosts:
     where they should."""
 
     kind = "local"
+    capabilities = HostCapabilities()
 
     def __init__(
         self, names: Sequence[NodeId], folder: Path, reaper: Reaper, why: str = ""

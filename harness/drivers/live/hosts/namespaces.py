@@ -20,7 +20,7 @@ from pathlib import Path
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.drivers.live.hosts.local import LocalHost, Reaper
 from weaklink.harness.drivers.live.hosts.probe import for_command, which
 from weaklink.harness.drivers.live.network import loopback_nat
@@ -72,6 +72,7 @@ class Namespaces:
     the run, which never comes back to the machine's network."""
 
     kind = "namespaces"
+    capabilities = HostCapabilities()
 
     def __init__(self, names: Sequence[NodeId], folder: Path, reaper: Reaper, network: str) -> None:
         self.token = reaper.token

@@ -21,7 +21,15 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
-from weaklink.harness.drivers.live.hosts.host import GONE, CommandResult, Here, Host, Pipe, Task
+from weaklink.harness.drivers.live.hosts.host import (
+    GONE,
+    CommandResult,
+    Here,
+    Host,
+    HostCapabilities,
+    Pipe,
+    Task,
+)
 from weaklink.harness.drivers.live.hosts.probe import for_command
 from weaklink.harness.drivers.live.network.fabric import Fabric
 from weaklink.harness.faults.injection import Roles
@@ -102,6 +110,13 @@ class SimulatedHosts:
     """A machine for each node, and the clients' own."""
 
     kind = "simulated"
+    capabilities = HostCapabilities(
+        controls_clocks=True,
+        controls_disks=True,
+        exposes_file_metadata=False,
+        role_poll_interval_s=1.0,  # Frequent queries would dominate the cost of a run.
+        trigger_poll_interval_s=0.05,  # A scan takes no simulated time.
+    )
     token = ""
 
     def __init__(self, names: Sequence[NodeId], folder: Path) -> None:

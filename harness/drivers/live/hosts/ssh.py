@@ -20,7 +20,13 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts import agent_protocol, upload
 from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, Line
-from weaklink.harness.drivers.live.hosts.host import CommandResult, Host, Pipe, Task
+from weaklink.harness.drivers.live.hosts.host import (
+    CommandResult,
+    Host,
+    HostCapabilities,
+    Pipe,
+    Task,
+)
 from weaklink.harness.drivers.live.hosts.local import TOKEN, LocalHost, Reaper, peak_mb
 from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT, log_in, place
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
@@ -316,6 +322,7 @@ class SshHosts:
     are to run; `failed` is done when a host is lost."""
 
     kind = "ssh"
+    capabilities = HostCapabilities()
 
     def __init__(
         self,

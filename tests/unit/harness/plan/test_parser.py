@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.support.paths import bundled_system_plans
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Named, Plan, Require, dump_plan
@@ -72,7 +73,7 @@ options: {latency: 1ms}
         title="A title",
         description="What it shows",
         seed=7,
-        driver="sim",
+        driver=DriverMode.SIM,
         system=Named("craq", {"apportioned": False}),
         workload=Named("register", {"keys": 5}),
         nemesis=(Named("partition", {"targets": ["n1", "n2"], "interval": "2s"}), Named("kill")),

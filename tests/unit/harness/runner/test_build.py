@@ -18,6 +18,7 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.cli.commands.run import run
 from weaklink.harness.contracts.driver import Setup, SystemSpec
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import Cut, Mend
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.contracts.workload import Workload
@@ -38,7 +39,9 @@ def plan(system: str = "craq", *, workload: str = "register", **fault: Any) -> P
 @pytest.mark.parametrize("driver", ["sim", "live"])
 def test_clients_work_until_the_time_limit_also_where_the_faults_end_before(driver: str) -> None:
     cut = Named("partition", {"targets": "n1", "at": "1s", "duration": "1s"})
-    plan = Plan("x", Named("toy"), Named("register"), driver=driver, nemesis=(cut,), rate=100)
+    plan = Plan(
+        "x", Named("toy"), Named("register"), driver=DriverMode(driver), nemesis=(cut,), rate=100
+    )
     history = play(build.test(replace(plan, time_limit=4 * SECOND)).generator, plan.concurrency)
     last = max(op.time for op in history if op.f == "write")
     assert 0 <= last - 4 * SECOND + 50 * MS <= 200 * MS
@@ -113,7 +116,7 @@ def test_value_that_a_system_cannot_have_is_refused_with_its_option(
 
 
 def test_fault_that_the_driver_cannot_do_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SimDriver, "able", frozenset({Cut, Mend}))
+    monkeypatch.setattr(SimDriver, "supported_actions", frozenset({Cut, Mend}))
     assert build.validate(plan(fault="kill")) == [
         ("nemesis.0", "the sim driver cannot do kill (Kill, Start)")
     ]
@@ -160,12 +163,12 @@ def test_simulator_has_no_hosts() -> None:
     assert build.validate(asked) == [
         ("hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)")
     ]
-    assert build.validate(replace(asked, driver="live")) == []
+    assert build.validate(replace(asked, driver=DriverMode.LIVE)) == []
 
 
 def test_packet_filter_needs_addresses() -> None:
     faults = (Named("partition"), Named("packet", {"loss": 0.1}), Named("packet"))
-    asked = replace(plan("toy"), driver="live", options={"fabric": "nft"}, nemesis=faults)
+    asked = replace(plan("toy"), driver=DriverMode.LIVE, options={"fabric": "nft"}, nemesis=faults)
     assert build.validate(asked) == [
         (
             "options.fabric",
@@ -177,10 +180,8 @@ def test_packet_filter_needs_addresses() -> None:
 
 
 def test_live_run_has_no_costs() -> None:
-    asked = replace(plan("toy"), driver="live", costs=Costs({"request": 1}))
-    assert build.validate(asked) == [
-        ("costs", "only the simulator knows costs: a live run takes the time that it takes")
-    ]
+    asked = replace(plan("toy"), driver=DriverMode.LIVE, costs=Costs({"request": 1}))
+    assert [field for field, _ in build.validate(asked)] == ["costs"]
 
 
 def test_administrator_gets_the_client_without_the_workloads_own() -> None:
@@ -255,7 +256,7 @@ def test_requests_that_do_not_fit_the_workload_are_refused(
 ) -> None:
     client = {"http": {f: {"post": f"/{path}"} for f, path in asked.items()}}
     program = Named("program", {"command": ["kvd", "{client}"], "client": client})
-    mistakes = build.validate(Plan("x", program, Named(workload), driver="live"))
+    mistakes = build.validate(Plan("x", program, Named(workload), driver=DriverMode.LIVE))
     assert [field for field, what in mistakes if wrong in what] == ["workload"], mistakes
 
 

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import HistoryError, UserError
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.state_machine import dump_of
 from weaklink.harness.history import op
 from weaklink.harness.history.history import History
@@ -44,7 +45,7 @@ def outcome(folder: Path) -> RunResult:
         plan="demo",
         title="A demo",
         seed=7,
-        driver="sim",
+        driver=DriverKind.SIM,
         started=STARTED.isoformat(),
         folder=folder,
         results={"linearizable": Judged("invalid", "valid", "stale", {"n": 1}, ("It is stale.",))},
