@@ -17,7 +17,8 @@ import operator
 import re
 import sys
 from collections import abc
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from enum import Enum, StrEnum
 from functools import cache, partial
 from types import NoneType, UnionType
@@ -102,6 +103,21 @@ class OptionError(OptionErrors):
         return type(self), (self.path, self.message, self.code)
 
 
+def raise_errors(errors: Iterable[OptionError]) -> None:
+    """Raise the errors together as OptionErrors, if there are any."""
+    if found := list(errors):
+        raise OptionErrors(found)
+
+
+@contextmanager
+def collect_errors(errors: list[OptionError], *prefix: str | int) -> Iterator[None]:
+    """Catch the OptionErrors of a block, and add them to `errors` with `prefix` prepended."""
+    try:
+        yield
+    except OptionErrors as caught:
+        errors += caught.under(*prefix).errors
+
+
 def format_path(path: OptionPath) -> str:
     """Join a path with dots, as `--set` spells it."""
     return ".".join(map(str, path))
@@ -155,6 +171,7 @@ class Marker(Enum):
 
     ONE_OR_MANY = "one-or-many"
     EXTRA_KEYS = "extra-keys"
+    KEY_ORDER = "key-order"
 
 
 def _parse_duration(minimum: Nanos, value: str | float) -> Nanos:
@@ -195,6 +212,9 @@ Count = Annotated[int, Meta(ge=1, le=MAX_COUNT)]
 OneOrMany = Annotated[tuple[T, ...], Marker.ONE_OR_MANY]
 # A field that collects the keys which no other field of the struct declares.
 ExtraKeys = Annotated[Mapping[str, T], Marker.EXTRA_KEYS]
+# A field that is not an option: it records the struct's keys in the order in which they are
+# written.
+KeyOrder = Annotated[tuple[str, ...], Marker.KEY_ORDER]
 
 
 def convert_options(cls: type[S], data: object) -> S:
@@ -565,7 +585,7 @@ class StructShape(Shape):
     def convert_fields(self, data: Mapping[str, Any]) -> tuple[dict[str, Any], list[OptionError]]:
         """Return the valid fields by attribute name, and the errors of the others."""
         fields, extra = self.fields, self.extra
-        values, errors = {}, list[OptionError]()
+        values, errors = dict[str, Any](), list[OptionError]()
         for key, value in data.items():
             if key in fields:
                 try:
@@ -575,6 +595,8 @@ class StructShape(Shape):
             elif extra is None:
                 hint = nearest(str(key), set(fields)) if fields else "no keys are allowed here"
                 errors.append(OptionError((key,), f"unknown key: {hint}", OptionCode.UNKNOWN_KEY))
+        if name := _compile_fields(self.cls)[2]:
+            values[name] = tuple(data)
         if extra is not None:
             try:
                 others = {key: value for key, value in data.items() if key not in fields}
@@ -741,17 +763,20 @@ def _struct_shape(cls: type[Struct]) -> StructShape:
 
 
 @cache
-def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionField | None]:
+def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionField | None, str]:
+    """Return the declared fields, the `ExtraKeys` field and the name of the `KeyOrder` field."""
     hints = get_type_hints(cls, include_extras=True)
     names, defaults = cls.__struct_fields__, cls.__struct_defaults__
     defaults = (NODEFAULT,) * (len(names) - len(defaults)) + defaults
-    fields, extra = {}, None
+    fields, extra, key_order = {}, None, ""
     for name, key, default in zip(names, cls.__struct_encode_fields__, defaults, strict=True):
         if type(default).__name__ == "Factory":  # How msgspec stores a mutable default.
             default = default.factory()
         option = OptionField(name, shape_of(hints[name]), default)
         if Marker.EXTRA_KEYS in getattr(hints[name], "__metadata__", ()):
             extra = option
+        elif hints[name] == KeyOrder:
+            key_order = name
         else:
             fields[key] = option
-    return fields, extra
+    return fields, extra, key_order

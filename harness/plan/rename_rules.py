@@ -1,9 +1,9 @@
 """Translate deprecated spellings in a plan's YAML tree. The table of rules is in renames.py.
 
 A rule has a scope, which selects the mappings that it applies to, and a dotted path inside such a
-mapping. In a path, `*` matches any key or list index, `**` matches any number of levels, and ""
-is the mapping itself. Scopes are processed in the order of `Scope`, and the rules of one scope in
-table order, so a path spells its parent keys as earlier rules left them.
+mapping. In a path, `*` matches any key or list index, `#` matches any list index, `**` matches any
+number of levels, and "" is the mapping itself. Scopes are processed in the order of `Scope`, and
+the rules of one scope in table order, so a path spells its parent keys as earlier rules left them.
 
 Nodes are moved and never copied. They keep the line and the path at which the user wrote them.
 """
@@ -269,7 +269,7 @@ def _match(
 ) -> Iterator[tuple[Tree, str | int, Tree]]:
     if not parts:
         yield parent, key, node
-    elif parts[0] in ("*", "**"):
+    elif parts[0] in ("*", "**") or (parts[0] == "#" and isinstance(node.value, list)):
         if parts[0] == "**":
             yield from _match(parent, key, node, parts[1:])
         for inner, child in node.children():
