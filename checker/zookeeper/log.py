@@ -189,7 +189,7 @@ def ask_for_fields(history: History, source: Path) -> None:
     for at, op in enumerate(history.ops):
         if op.is_client and (trouble := _trouble(op)):
             raise HistoryError(
-                f"{source}:{history.line(at)}: {trouble}", path=source, line=history.line(at)
+                f"{source}:{history.line(at)}: {trouble}", path=str(source), line=history.line(at)
             )
     for node, dump in history.dumps.items():
         for number, entry in enumerate(dump.log, 1):

@@ -104,8 +104,8 @@ class WeaklinkError(Exception):
     code: str = ErrorCode.INTERNAL_ERROR
 
     def __init__(self, message: str, *, code: str = "", **fields: Unpack[ErrorFields]) -> None:
-        self.info = ErrorInfo(str(code or self.code), message, fields)
-        self.code = self.info.code
+        self.code = code or self.code
+        self.info = ErrorInfo(str(self.code), message, fields)
         super().__init__(str(self.info))
 
     @classmethod

@@ -38,6 +38,7 @@ from typing import (
 from msgspec import NODEFAULT, UNSET, Meta, Struct, StructMeta, UnsetType, field
 
 from weaklink.harness.base.durations import MS, Nanos, duration, serialize_duration
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, nearest
 
 T = TypeVar("T")
@@ -67,6 +68,8 @@ class OptionCode(StrEnum):
 class OptionErrors(UserError, ValueError):
     """One or more invalid options. Catching this class also catches a single `OptionError`."""
 
+    code: str = ErrorCode.INVALID_PLAN
+
     def __init__(self, errors: Iterable[OptionError]) -> None:
         self.errors = tuple(errors)
         super().__init__("\n".join(map(str, self.errors)))
@@ -87,6 +90,8 @@ class OptionError(OptionErrors):
         message: What is wrong. It does not repeat the path.
         code: The kind of problem.
     """
+
+    code: OptionCode
 
     def __init__(
         self, path: Sequence[str | int], message: str, code: OptionCode = OptionCode.INVALID_VALUE

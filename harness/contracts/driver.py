@@ -8,6 +8,7 @@ from random import Random
 from typing import Any, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -91,6 +92,23 @@ ClientWrapper = Callable[[ClientCore, NodeId, Random], ClientCore]
 ClientFactory = Callable[[NodeId, NodeId, Random], ClientCore]
 
 
+class SetupHook(Protocol):
+    """Changes a run's setup after it has been built, for example to inject a mutation.
+
+    A driver that rebuilds the setup in another process pickles the hook, applies it there, and
+    copies `effect` back when the run ends.
+
+    Attributes:
+        effect: A description of what the hook did during the run. Empty until then.
+    """
+
+    effect: str
+
+    def wrap(self, setup: Setup) -> Setup:
+        """Return the changed setup."""
+        ...
+
+
 class Setup(Struct, frozen=True):
     """All that a driver is told of a run. `nemesis` is the composition of all packages.
 
@@ -118,6 +136,11 @@ class Setup(Struct, frozen=True):
     changed: Callable[[NodeId, Mapping[str, Any]], System] = unchanging
     moments: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
+    hook: SetupHook | None = None  # The hook that has been applied; see `with_hook`.
+
+    def with_hook(self, hook: SetupHook | None) -> Setup:
+        """Return this setup as changed by `hook`, or unchanged for None."""
+        return replace(hook.wrap(self), hook=hook) if hook else self
 
     def create_client(self, name: NodeId, home: NodeId, rng: Random) -> ClientCore:
         """Create a workload client: the system's client, inside `wrap_client` if that is set."""

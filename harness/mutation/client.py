@@ -3,8 +3,8 @@ is asked, and what the client is told.
 
     class Deaf(Lie):
         def talk(self, op, now):
-            if now >= self.moment and not self.told:
-                self.told = f"{op.f} was not sent"
+            if now >= self.moment and not self.effect:
+                self.effect = f"{op.f} was not sent"
                 return ok(op, op.value)
             return (yield op)
 """
@@ -12,10 +12,15 @@ is asked, and what the client is told.
 from __future__ import annotations
 
 from collections.abc import Collection, Generator, Iterable
+from functools import partial
+from random import Random
 from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.rng import stream
+from weaklink.harness.contracts.driver import ClientWrapper, Setup
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.state_machine import ClientCore, Complete, Effect, Message
 from weaklink.harness.history.node_state import NodeId
@@ -27,7 +32,7 @@ Talk = Generator[Op, Op, Op]  # what the system is asked, its answers, and what 
 
 
 class Lie:
-    """One lie in one run, shared by all its clients. `told` says what it was, and is empty until
+    """One lie in one run, shared by all its clients. `effect` says what it was, and is empty until
     then.
 
     It is told at the first occasion after a `moment` that is drawn: between a tenth and a half of
@@ -41,7 +46,7 @@ class Lie:
     def __init__(self, plan: Plan, reads: Collection[str] = ()) -> None:
         self.moment = round(stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
         self.reads = ASKS | frozenset(reads)
-        self.told = ""
+        self.effect = ""
 
     @classmethod
     def fits(cls, fs: Collection[str], acts: Collection[type]) -> bool:
@@ -56,6 +61,16 @@ class Lie:
     def nemesis(self, nemesis: Nemesis) -> Nemesis:
         """The run's faults, where the lie is one about them."""
         return nemesis
+
+    def wrap(self, setup: Setup) -> Setup:
+        """Insert this mutation outside every client, and around the nemesis. See `SetupHook`."""
+        wrap_client = partial(self._wrap_client, setup.wrap_client)
+        return replace(setup, nemesis=self.nemesis(setup.nemesis), wrap_client=wrap_client)
+
+    def _wrap_client(
+        self, inner: ClientWrapper | None, client: ClientCore, name: NodeId, rng: Random
+    ) -> ClientCore:
+        return Believer(inner(client, name, rng) if inner else client, self)
 
 
 class Believer:

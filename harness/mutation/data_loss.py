@@ -46,7 +46,7 @@ class Forgotten(Lie):
     def hits(self, nodes: Collection[NodeId], view: View) -> bool:
         """Whether it is the turn of these, who are about to be killed."""
         is_enough = not self._waits or 2 * len(nodes) > len(view.nodes)
-        return bool(nodes) and is_enough and not self.told
+        return bool(nodes) and is_enough and not self.effect
 
     def nemesis(self, nemesis: Nemesis) -> Nemesis:
         """The run's faults, of which one takes more than it says."""
@@ -80,6 +80,6 @@ class _Forgetting:
         """The completion, by what the nemesis itself had planned."""
         wiped = [actions[i].node for i in self._wipes if any(outcomes[i].proof.values())]  # type: ignore[union-attr]
         if wiped:  # others had stored nothing
-            self._lie.told = f"{', '.join(wiped)} lost what was stored"
+            self._lie.effect = f"{', '.join(wiped)} lost what was stored"
         kept = [place for place in range(len(actions)) if place not in self._wipes]
         return self._inner.done(op, [actions[i] for i in kept], [outcomes[i] for i in kept])

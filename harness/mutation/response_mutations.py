@@ -33,7 +33,7 @@ class Hidden(Lie):
 
     def tell(self, op: Op, what: str) -> None:
         """The lie was told about this operation."""
-        self.told, self._unseen, self._newer = what, self.written(op), set()
+        self.effect, self._unseen, self._newer = what, self.written(op), set()
 
     def written(self, op: Op) -> frozenset[Any]:
         """The registers that an operation gives another value, and does nothing else."""
@@ -51,7 +51,7 @@ class Hidden(Lie):
         if keys and done.type != INFO:
             is_over = done.type == OK and not self._newer.isdisjoint(op_semantics.values(done))
             self._unseen -= keys if is_over else self._unseen
-            self.told = "" if is_over and not self._unseen else self.told
+            self.effect = "" if is_over and not self._unseen else self.effect
         return done
 
 
@@ -68,7 +68,7 @@ class Dropped(Hidden):
 
     def talk(self, op: Op, now: Nanos) -> Talk:
         """Acknowledge the first write after the moment; what a transaction reads is asked."""
-        if self.told or now < self.moment or not self._may_be(op):
+        if self.effect or now < self.moment or not self._may_be(op):
             done = yield from self.seen(op)
             if done.type == OK:
                 self._last[op.f] = self._last[op.f, op.key] = op, done
@@ -119,9 +119,9 @@ class Old(Lie):
         if done.type != OK:
             return done
         asked = op_semantics.question(op, self.reads)
-        if asked is not None and now >= self.moment and not self.told:
+        if asked is not None and now >= self.moment and not self.effect:
             for value in self._outdated((op.process, done.session, asked), done.node):
-                self.told = f"{request(op)} was answered with {bare(value)}, which was old"
+                self.effect = f"{request(op)} was answered with {bare(value)}, which was old"
                 return replace(done, value=value)
         for question, value in op_semantics.learnt(op, done, self.reads):
             known = self._known.get((op.process, done.session, question), [])
@@ -155,16 +155,16 @@ class Twice(Hidden):
 
     def talk(self, op: Op, now: Nanos) -> Talk:
         """Do something twice, and answer once."""
-        if self._is_due and self._first is not None and not self.told:
+        if self._is_due and self._first is not None and not self.effect:
             again, self._first, self._is_due = self._first, None, False
-            self.told = f"{request(again)} was done again, later"
+            self.effect = f"{request(again)} was done again, later"
             copy = yield replace(again, process=op.process, index=op.index)
             if copy.type == INFO:
                 return info(op, copy.error)
-            self.tell(again, self.told if copy.type == OK else "")
+            self.tell(again, self.effect if copy.type == OK else "")
         first = self._first
         done = yield from self.seen(op)
-        if self.told or now < self.moment or done.type != OK or op.f in ONCE:
+        if self.effect or now < self.moment or done.type != OK or op.f in ONCE:
             return done
         if not op_semantics.writes(op, self.reads):
             return done
@@ -207,10 +207,10 @@ class Half(Lie):
         if changes := op_semantics.changed(op):
             whole = {key: (*change, self._latest.get(key)) for key, change in changes.items()}
             self._done = [*known[-RECENT:], whole] if len(whole) > 1 else known
-        elif now >= self.moment and not self.told:
+        elif now >= self.moment and not self.effect:
             for change in reversed(known):
                 if (value := _halved(op, done.value, change)) is not None:
-                    self.told = f"{request(op)} was shown half of what was done to {list(change)}"
+                    self.effect = f"{request(op)} was shown half of what was done to {list(change)}"
                     return replace(done, value=value)
         self._latest |= {key: value for _, key, value in op_semantics.parts(done)}
         return done

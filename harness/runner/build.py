@@ -14,7 +14,6 @@ from importlib import import_module
 from inspect import Parameter, signature
 from itertools import chain, count
 from pathlib import Path
-from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec import Struct, msgpack
@@ -40,7 +39,6 @@ from weaklink.harness.base.plugins import of_checkout, own
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.checker import Checker, Online
 from weaklink.harness.contracts.driver import (
-    ClientWrapper,
     Driver,
     Setup,
     SystemSpec,
@@ -51,7 +49,6 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.op_templates import operations
 from weaklink.harness.contracts.properties import PYTHON, Promise, promises
-from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
     StateMachineSystem,
@@ -65,7 +62,6 @@ from weaklink.harness.contracts.system import (
 from weaklink.harness.contracts.workload import SystemInfo, Variant, Workload
 from weaklink.harness.faults.triggers import moments
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.mutation.client import Believer, Lie
 from weaklink.harness.mutation.op_semantics import ASKS, asking, asks
 from weaklink.harness.plan.schema import (
     ALONE,
@@ -176,8 +172,8 @@ def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
     return _parts(plan, to_run=to_run).mistakes
 
 
-def test(plan: Plan, lie: Lie | None = None) -> Test:
-    """Everything that one run of this plan needs, with a lie if one is given. Raises PlanError with
+def test(plan: Plan) -> Test:
+    """Everything that one run of this plan needs. Raises PlanError with
     all that is wrong."""
     from weaklink.nemesis.package import compose
 
@@ -189,11 +185,11 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
     faults = compose(parts.faults)
     online = _online(plan, parts.load)
     return Test(
-        driver=driver(plan, built, lie),
+        driver=driver(plan, built),
         setup=Setup(
             spec=asked,
             system=built,
-            nemesis=lie.nemesis(faults.nemesis) if lie else faults.nemesis,
+            nemesis=faults.nemesis,
             seed=plan.seed,
             concurrency=plan.concurrency,
             options=plan.options,
@@ -203,7 +199,7 @@ def test(plan: Plan, lie: Lie | None = None) -> Test:
             promises=parts.promises,
             changed=partial(changed, asked),
             moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
-            wrap_client=client_wrapper(built, parts.load, lie),
+            wrap_client=parts.load.for_system(built.supports).wrap,
         ),
         generator=_generator(plan, parts, faults, online),
         checkers=_checkers(plan, parts, built.reports_state),
@@ -435,14 +431,14 @@ def _unlike(value: Any, parameter: Parameter) -> str | None:
     return f"expected {expected[type(default)]}, got {value!r}"
 
 
-def driver(plan: Plan, built: System | None, lie: Lie | None = None) -> Driver:
+def driver(plan: Plan, built: System | None) -> Driver:
     """The driver that a plan asks for, sim or live; programs are simulated in a world of their
-    own, to which the `lie` has to be taken."""
+    own."""
     kind = select_driver(plan.driver, built)
     if kind is DriverKind.PROCESS_SIM:
         from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 
-        return ProcessSimDriver(plan, lie)
+        return ProcessSimDriver(plan)
     if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver
 
@@ -591,18 +587,6 @@ def _fitting(known: Mapping[str, Variant], built: Workload) -> dict[str, Variant
             variant.make(built)
             fitting[name] = variant
     return fitting
-
-
-def client_wrapper(system: System, load: Workload, lie: Lie | None = None) -> ClientWrapper | None:
-    """Return the function that wraps a client in the workload's client, and that in a mutation."""
-    wrap = load.for_system(system.supports).wrap
-    if lie is None:
-        return wrap
-
-    def wrap_with_mutation(client: ClientCore, name: NodeId, rng: Random) -> ClientCore:
-        return Believer(wrap(client, name, rng) if wrap else client, lie)
-
-    return wrap_with_mutation
 
 
 def system_of(plan: Plan) -> System:

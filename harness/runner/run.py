@@ -21,13 +21,12 @@ from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
-from weaklink.harness.contracts.driver import Ending, Status
+from weaklink.harness.contracts.driver import Ending, SetupHook, Status
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import PROGRAM, Plan
 from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unread
@@ -110,7 +109,7 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
     begun = time.monotonic()
     started = options.started or datetime.now().astimezone()
     results, retention = options.results, options.retention
-    test = build.test(plan, options.hook)
+    test = _build_test(plan, options.hook)
 
     def open_directory(results: Path) -> RunFolder:
         folder = open_run(results, plan, started, options.command)
@@ -151,9 +150,14 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
     outcome = replace(outcome, folder=folder.path)
     if retention is Retention.ALL or (outcome.exit != EXIT_OK and not is_known):
         save_early(folder.path, outcome)  # Drawing is slow, and may be interrupted.
-        traced = _keep_trail(folder.path, ran, options.hook, checked, outcome)
+        traced = _keep_trail(folder.path, ran, checked, outcome)
         outcome = _noted(outcome, *traced, *_draw(folder.path, ran, checked, outcome))
     return _saved(folder, outcome)
+
+
+def _build_test(plan: Plan, hook: SetupHook | None) -> build.Test:
+    test = build.test(plan)
+    return replace(test, setup=test.setup.with_hook(hook))
 
 
 def _save_history(folder: RunFolder, test: build.Test, history: History) -> None:
@@ -397,7 +401,7 @@ def _noted(outcome: RunResult, *notes: RunNote) -> RunResult:
 
 
 def _keep_trail(
-    folder: Path, ran: _Ran, lie: Lie | None, results: Mapping[str, Result], outcome: RunResult
+    folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult
 ) -> list[RunNote]:
     """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
     a note, never a verdict."""
@@ -413,7 +417,7 @@ def _keep_trail(
     if not (calls or ending.violation):
         return []
     try:
-        test = build.test(plan, lie)
+        test = _build_test(plan, ran.test.setup.hook)
         again = Recorder(None, test.online, Secrets(plan))
         steps = Interpreter(test.generator, plan.concurrency, again)
         wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]

@@ -11,10 +11,9 @@ from msgspec import Struct
 
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.checker import Result
-from weaklink.harness.contracts.driver import Status
+from weaklink.harness.contracts.driver import SetupHook, Status
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.mutation.client import Lie
 
 OnStatus = Callable[[Status, Sequence[Op]], None]
 
@@ -68,7 +67,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     known_failures: Collection[str] = ()
     command: str = ""
     started: datetime | None = None
-    hook: Lie | None = None
+    hook: SetupHook | None = None
     on_status: OnStatus | None = None
     on_directory: Callable[[Path], None] | None = None
     on_checked: Callable[[History, Mapping[str, Result]], None] | None = None

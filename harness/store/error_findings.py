@@ -11,7 +11,7 @@ from pathlib import PurePath
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.findings import Finding, Scalar
 from weaklink.harness.store.signature import normalize_message
 
 # How a Go, Python or Java program reports a fatal error at the end of its log.
@@ -35,7 +35,7 @@ def error_signature(error: ErrorInfo) -> str:
     return f"{error.code}({fields})" if fields else str(error.code)
 
 
-def _identity(error: ErrorInfo) -> dict[str, str]:
+def _identity(error: ErrorInfo) -> dict[str, Scalar]:
     """Select what tells this error from others with the same code, in any run."""
     fields = error.fields
     identity = {

@@ -257,7 +257,7 @@ def _do(flags: Flags, piece: Piece) -> Heard:
     run = attempt(
         plan, RunOptions(results=flags.results, command=command, retention=Retention.NONE, hook=lie)
     )
-    return Heard(lie.told if lie else "", replace(run, situations=frozenset()))
+    return Heard(lie.effect if lie else "", replace(run, situations=frozenset()))
 
 
 def _patience(piece: Piece) -> float:

@@ -246,9 +246,9 @@ class _Crew(WorkerPlugin):  # type: ignore[misc]
             await asyncio.to_thread(_stop, process)
         rmtree(self._temporary, ignore_errors=True)  # where a process was killed, it left something
 
-    def carry_out(self, errand: bytes, patience: float) -> bytes | str:
-        """What the next free process answers; a text where it was lost. It is stopped where whoever
-        asked is gone, be it by kill -9."""
+    def carry_out(self, errand: bytes, patience: float) -> bytes | InfrastructureError:
+        """What the next free process answers; an error where it was lost. It is stopped where
+        whoever asked is gone, be it by kill -9."""
         worker = get_worker()
         task = worker.state.tasks[worker.get_current_task()]
         while self._is_wanted and task.state != CANCELLED:

@@ -94,7 +94,7 @@ class Member:
             lines = await self.host.call(host_files.tail, self.log)
         except InfrastructureError as error:
             lines = f"({error})"
-        fields.update(node=self.name, log_path=self.log, log_tail=lines)
+        fields |= {"node": self.name, "log_path": self.log, "log_tail": lines}
         return InfrastructureError(f"node {self.name} {event}", code=code, **fields)
 
     async def measure(self) -> None:

@@ -49,9 +49,11 @@ class Steps:
 def main() -> None:
     """Drive the run that the world has."""
     os.environ["PYTHONPATH"] = os.environ.pop(THEIRS)  # all that is started here has the user's
-    setup, folder, lie = pickle.loads(ask("plan"))
+    setup, folder, hook = pickle.loads(ask("plan"))
     if isinstance(setup, Plan):
-        setup = build.test(replace(setup, driver=DriverMode.LIVE, hosts="local"), lie).setup
+        setup = build.test(replace(setup, driver=DriverMode.LIVE, hosts="local")).setup.with_hook(
+            hook
+        )
     setup = replace(setup, hosts="simulated", folder=folder)
 
     def on_status(status: Status) -> None:
@@ -61,4 +63,4 @@ def main() -> None:
         ending: Any = LiveDriver().drive(setup, Steps(), on_status)
     except WeaklinkError as error:
         ending = error
-    ask("over", pickle.dumps(ending), lie.told if lie else "")
+    ask("over", pickle.dumps(ending), setup.hook.effect if setup.hook else "")

@@ -19,7 +19,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver import Ending, Setup, SetupHook, Status, Steps
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
@@ -37,7 +37,6 @@ from weaklink.harness.drivers.sim.options import Options
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
 from weaklink.harness.history import assertions
 from weaklink.harness.history.formatting import few
-from weaklink.harness.mutation.client import Lie
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.node_logs import LOG
 from weaklink.harness.store.run_directory import CHOICES
@@ -71,15 +70,17 @@ def visible(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 class ProcessSimDriver:
-    """Runs one test of a `plan` whose nodes are programs, in simulated time. Its clients are told
-    the `lie`. The controller builds the test again; without a plan it is sent the setup itself,
-    which then has to be picklable."""
+    """Runs one test of a plan whose nodes are programs, in simulated time.
+
+    The controller process builds the test again from `plan`, and applies the setup's hook to it.
+    Without a plan it receives the setup itself, which must then be picklable.
+    """
 
     kind = DriverKind.PROCESS_SIM
     supported_actions = ACTIONS
 
-    def __init__(self, plan: Plan | None = None, lie: Lie | None = None) -> None:
-        self._plan, self._lie = plan, lie
+    def __init__(self, plan: Plan | None = None) -> None:
+        self._plan = plan
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
         """See harness.contracts.driver.Driver."""
@@ -87,7 +88,7 @@ class ProcessSimDriver:
             folder = setup.folder or Path(world.folder, "run")
             folder.mkdir(parents=True, exist_ok=True)
             with closing(Apart(Path(world.folder), folder)) as apart:
-                told = self._plan or setup, folder, self._lie
+                told = self._plan or setup, folder, setup.hook
                 run = _Run(world, steps, on_status, told, setup.moments)
                 ending = run.drive(_libraries(setup.system))
                 world.end()
@@ -140,7 +141,7 @@ class _Run:
         world: World,
         steps: Steps,
         on_status: Callable[[Status], None],
-        told: tuple[Plan | Setup, Path, Lie | None],
+        told: tuple[Plan | Setup, Path, SetupHook | None],
         moments: Sequence[str],
     ) -> None:
         self._world, self._steps, self._on_status = world, steps, on_status
@@ -238,10 +239,10 @@ class _Run:
     def _status(self, status: bytes) -> None:
         self._on_status(pickle.loads(status))
 
-    def _over(self, ending: bytes, lied: str) -> None:
+    def _over(self, ending: bytes, hook_effect: str) -> None:
         self._ending = pickle.loads(ending)
-        if lie := self._told[2]:
-            lie.told = lied
+        if hook := self._told[2]:
+            hook.effect = hook_effect
         self._world.is_over = True
 
     # Nodes

@@ -131,7 +131,7 @@ def test_a_lie_is_told_to_the_clients_of_a_simulated_program() -> None:
     plan = store()
     lie = LIES["old"](plan)
     assert run(plan, lie=lie).results["linearizable"].verdict == "invalid"
-    assert lie.told
+    assert lie.effect
 
 
 def test_drawn_plans_leave_a_program_its_number_of_nodes() -> None:

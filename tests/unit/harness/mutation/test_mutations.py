@@ -179,7 +179,7 @@ def told(name: str, options: dict[str, Any], lie: str, seed: int) -> tuple[str, 
     plan = Plan("lies", Named("store"), Named(name, options), seed=seed, time_limit=limit)
     one = LIES[lie](plan)
     noticed = list((simulated if takes_system else in_memory)(name, options, one, seed))
-    return one.told, noticed
+    return one.effect, noticed
 
 
 def rows() -> Iterator[tuple[str, dict[str, Any], str, str]]:

@@ -196,7 +196,7 @@ def test_administrator_gets_the_client_without_the_workloads_own() -> None:
         build.no_nemesis(),
         0,
         1,
-        wrap_client=build.client_wrapper(bare, load),
+        wrap_client=load.for_system(bare.supports).wrap,
     )
     assert setup.create_client("c0", "n1", stream(1, "c0"))[0] == "mine"  # type: ignore[index]
     assert not isinstance(setup.system.client("admin1", "n1", stream(1, "c0")), tuple)
