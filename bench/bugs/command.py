@@ -145,7 +145,7 @@ def _to_see(
         bug = planted[row.name]
         changes = {f"{bug.field}.bug": row.name}
         changes |= {f"system.{key}": str(value) for key, value in bug.variant.options.items()}
-        changes |= {"options.invariants": "false"} if from_outside else {}
+        changes |= {"driver_options.invariants": "false"} if from_outside else {}
         sets = " ".join(f"--set {key}={value}" for key, value in changes.items())
         if not explored:
             yield f"{program()} run {first.plan} {sets} --seed {first.seed}"

@@ -167,7 +167,7 @@ def trial_of(plan: Plan, seed: int, which: int, number: int) -> Trial:
     trial = Trial(which, number, plan.name, seed, 0.0)
     outcome = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
     trial = _judged(trial, outcome)
-    if trial.accused_by == "invariants" and plan.options.get("invariants") is False:
+    if trial.accused_by == "invariants" and plan.driver_options.get("invariants") is False:
         trial = replace(trial, accused_by="nodes")  # one ended, and so it is called for processes
     return replace(trial, cpu_s=round(time.process_time() - begun, 3))
 
@@ -205,7 +205,7 @@ def with_bug(plan: Plan, field: str, bug: str, options: Mapping[str, object]) ->
 
 def from_outside(plan: Plan) -> Plan:
     """The plan without the invariants that look into its nodes."""
-    return replace(plan, options={**plan.options, "invariants": False})
+    return replace(plan, driver_options={**plan.driver_options, "invariants": False})
 
 
 def state_of(root: Path) -> str:

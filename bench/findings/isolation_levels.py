@@ -17,7 +17,7 @@ from weaklink.checker.transactions.isolation_levels import LEVELS, implied
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.plan.schema import Named, Plan, Require
+from weaklink.harness.plan.schema import Named, Plan, Thresholds
 from weaklink.harness.runner.run import run_plan
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "why" / "levels.md"
@@ -98,10 +98,10 @@ def _judged(case: Case, nemesis: Sequence[Named], seed: int, seconds: int) -> Ma
         nodes=case.nodes,
         nemesis=tuple(nemesis),
         time_limit=seconds * SECOND,
-        recovery=2 * SECOND,
+        recovery_time=2 * SECOND,
         concurrency=9,
         seed=seed,
-        require=Require(during_faults=0),
+        thresholds=Thresholds(min_ok_ops_during_faults=0),
     )
     came = run_plan(plan)
     return came.results["transactions"].data

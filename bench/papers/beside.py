@@ -128,7 +128,7 @@ COST_MS = 1.0  # of each message along the way, as the plans have it
 
 def _slow_node(lab: Lab) -> Measurement:
     took = {
-        (name, times): _write_ms(lab.run(plan, f"costs.nodes.{node}={times}"))
+        (name, times): _write_ms(lab.run(plan, f"service_times.nodes.{node}={times}"))
         for name, (plan, node) in SLOW.items()
         for times in FACTORS
     }

@@ -62,7 +62,7 @@ def _chain(lab: Lab) -> Measurement:
 # --- one slow replica
 
 SLOW = {"chain": "slow-replica-chain", "Raft": "slow-replica-raft"}
-SHORT = ("time_limit=8s", "recovery=1s", "nemesis.0.at=3s", "nemesis.0.duration=4s")
+SHORT = ("time_limit=8s", "recovery_time=1s", "nemesis.0.at=3s", "nemesis.0.duration=4s")
 
 
 def _slow(lab: Lab) -> Measurement:

@@ -52,9 +52,9 @@ def _own_costs(n: int) -> tuple[str, ...]:
     read = n * SECOND // READS[n]
     write = SECOND // WRITES[n] - (n - 1) * SENDING
     return (
-        f"costs.request/getdata={read}ns",
-        f"costs.request/setdata={write}ns",
-        f"costs.forward/setdata={write}ns",
+        f"service_times.request/getdata={read}ns",
+        f"service_times.request/setdata={write}ns",
+        f"service_times.forward/setdata={write}ns",
     )
 
 

@@ -12,7 +12,7 @@ from weaklink.harness.analysis.fault_intervals import Minority, intervals, minor
 from weaklink.harness.contracts.checker import Budget, Checker, Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import Require
+from weaklink.harness.plan.schema import Thresholds
 
 
 def _late(history: History) -> list[str]:
@@ -29,7 +29,7 @@ def _is_hopeless(time: Span, without: Sequence[Minority]) -> bool:
 
 
 class Required:
-    """A checker whose valid verdict counts only above a plan's `require`.
+    """A checker whose valid verdict counts only above a plan's `thresholds`.
 
     `fs` are the operations that must have come out ok, `nodes` those that must have answered reads.
     Invalid stays invalid: a contradiction needs no more evidence than itself.
@@ -38,13 +38,13 @@ class Required:
     def __init__(
         self,
         checker: Checker,
-        require: Require,
+        thresholds: Thresholds,
         fs: Sequence[str],
         nodes: Sequence[NodeId],
     ) -> None:
         self.checker = checker
         self.name = checker.name
-        self._require = require
+        self._thresholds = thresholds
         self._fs = tuple(fs)
         self._nodes = tuple(nodes)
 
@@ -64,11 +64,11 @@ class Required:
         oks = [call.last for call in history.calls if call.is_ok]
         by_f = Counter(op.f for op in oks)
         by_node = Counter(op.node for op in oks if op.f in READS)
-        need = self._require
+        need = self._thresholds
         lacks = [
-            f"{by_f[f]} of {need.ok} ok operations {f!r}"
+            f"{by_f[f]} of {need.min_ok_ops} ok operations {f!r}"
             for f in sorted(self._fs)
-            if by_f[f] < need.ok
+            if by_f[f] < need.min_ok_ops
         ]
         if any(f in READS for f in self._fs):
             lacks += [
@@ -82,7 +82,7 @@ class Required:
         """Kinds of fault during which too little came out ok."""
         faults = intervals(history)
         without = minorities(faults, self._nodes)
-        need = self._require.during_faults
+        need = self._thresholds.min_ok_ops_during_faults
         oks = sorted(call.end for call in history.calls if call.is_ok)
         lacks = []
         for kind in dict.fromkeys(fault.kind for fault in faults):

@@ -39,7 +39,7 @@ T = TypeVar("T")
 ROLES, LOGS, ASSERTIONS = "roles", "logs", "assertions"  # the checkers' names
 NOTHING = {  # why one of them had nothing to judge
     ROLES: "no node said that it leads a term",
-    LOGS: "no line is forbidden: say which with `logs: {never: [...]}`",
+    LOGS: "no line is forbidden: say which with `logs: {forbid: [...]}`",
     ASSERTIONS: "no node wrote an assertion",
 }
 MOST = 20  # quotes of one checker

@@ -5,14 +5,14 @@ system:
     http:
       read: {get: "/{key}", missing: 404}
       write: {put: "/{key}", text: "{value}"}
-  logs: {never: ["^panic:"]}
+  logs: {forbid: ["^panic:"]}
 driver: live
 nodes: 1
 workload: {name: register, keys: 3}
 nemesis:
   - {fault: kill, at: 1s, duration: 200ms, every: 1500ms}
 time_limit: 4s
-recovery: 500ms
+recovery_time: 500ms
 rate: 50
 concurrency: 3
-require: {during_faults: 0}    # its only node is down
+thresholds: {min_ok_ops_during_faults: 0}    # its only node is down

@@ -18,4 +18,4 @@ nemesis:
 time_limit: 8s
 rate: 40
 concurrency: 6
-require: {during_faults: 0}    # without its primary this store answers nobody
+thresholds: {min_ok_ops_during_faults: 0}    # without its primary this store answers nobody

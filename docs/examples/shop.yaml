@@ -24,7 +24,7 @@ system:
 workload:
   operations:
     order: {post: /orders, json: {id: "{unique}", item: "{1..5}"}}
-promises:
+properties:
   - no order is charged twice:
       always: {sql: "select order_id from charges group by order_id having count(*) > 1", finds: nothing}
   - nothing is sold that is not there:

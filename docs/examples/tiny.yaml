@@ -9,5 +9,5 @@ nemesis:
 time_limit: 3s
 concurrency: 4
 rate: 100
-recovery: 500ms
-require: {during_faults: 0}     # its only node is down or stands still
+recovery_time: 500ms
+thresholds: {min_ok_ops_during_faults: 0}     # its only node is down or stands still

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from difflib import get_close_matches
 from traceback import walk_tb
-from typing import Any, Self, TypedDict, Unpack
+from typing import Any, NamedTuple, Self, TypedDict, Unpack
 
 from weaklink.harness.base.error_codes import ErrorCode
 
@@ -132,14 +132,48 @@ class UserError(WeaklinkError):
     code: str = ErrorCode.INVALID_ARGUMENT
 
 
+class SourceLocation(NamedTuple):
+    """Where a value was written: a line of a file, or a command-line flag if `line` is 0."""
+
+    source: str
+    line: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.source}:{self.line}" if self.line else self.source
+
+
+class ValidationIssue(NamedTuple):
+    """One problem in a plan.
+
+    Attributes:
+        location: Where the offending value was written.
+        path: Its dotted path, spelled as the user wrote it. Empty for the plan as a whole.
+        message: What is wrong.
+        code: An `OptionCode`.
+    """
+
+    location: SourceLocation
+    path: str
+    message: str
+    code: str
+
+    def __str__(self) -> str:
+        return ": ".join(filter(None, (str(self.location), self.path, self.message)))
+
+
 class PlanError(UserError):
     """All errors in a plan."""
 
     code: str = ErrorCode.INVALID_PLAN
 
-    def __init__(self, mistakes: Sequence[str]) -> None:
-        super().__init__("\n".join(mistakes))
-        self.mistakes = tuple(mistakes)
+    def __init__(self, issues: Sequence[ValidationIssue]) -> None:
+        super().__init__("\n".join(map(str, issues)))
+        self.issues = tuple(issues)
+
+    @classmethod
+    def at(cls, location: SourceLocation, message: str, code: str) -> PlanError:
+        """Create the error for a single problem with a file or a flag as a whole."""
+        return cls([ValidationIssue(location, "", message, code)])
 
 
 class PlanDeprecationWarning(FutureWarning):

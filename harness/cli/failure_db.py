@@ -100,7 +100,7 @@ def _promise(plan: Plan) -> tuple[Any, ...]:
     """What a verdict may rest on, besides the options of the system."""
     given = {name: v for name, v in plan.workload.options.items() if name not in VARIED}
     nodes = 0 if takes_any_nodes(plan) else plan.nodes
-    return plan.driver, plan.expect, plan.workload.name, given, nodes, plan.recovery
+    return plan.driver, plan.expect, plan.workload.name, given, nodes, plan.recovery_time
 
 
 def remember(failed: Mapping[str, FailedRuns], results: Path, unseen: Collection[str] = ()) -> None:

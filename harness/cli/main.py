@@ -539,7 +539,7 @@ def doctor(
         typer.Option(
             "--set",
             metavar="KEY=VALUE",
-            help="how to log in: --set options.identity=FILE",
+            help="how to log in: --set driver_options.identity=FILE",
         ),
     ] = None,
     json: Json = False,

@@ -71,7 +71,7 @@ def progress(plan: Plan, label: str, out: TextIO | None = None) -> Lines | Bar:
     """Shows how one run goes: a bar where `out` (standard error) is a terminal, else lines. `with`
     it, and give the driver `update`."""
     out, label = out or sys.stderr, clean(label)
-    total = plan.time_limit + plan.recovery
+    total = plan.time_limit + plan.recovery_time
     return Bar(label, total) if out.isatty() else Lines(label, total, out)
 
 

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import Nanos, serialize_duration
 from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import (
+    DURATION_PATTERN,
+    Duration,
+    Marker,
+    OptionCode,
+    OptionError,
+    Options,
+    Scalar,
+    convert_value,
+)
 from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.contracts.system import System, everyone, types_in
 from weaklink.harness.history.formatting import few
@@ -18,18 +29,63 @@ from weaklink.harness.history.node_state import NodeId
 SAID = 12  # kinds that are named where one was not known
 
 
-class Costs(Struct, frozen=True):
-    """Service times in ns. `receive`: of a message of this kind that a node handles; `send`: of one
-    that it sends for it. `nodes`: how many times as long all of this takes these nodes.
+def _parse_service_time(value: str | float) -> Nanos:
+    time: Nanos = convert_value(Duration, value)
+    if time and not isinstance(value, str):  # A bare number would mean seconds, per message.
+        raise ValueError(f"a service time needs a unit, such as {value}ms or {value}us")
+    return time
 
-    A kind is a message's tag in small letters, or `tag/operation` where one type of message carries
-    several operations (see Carries); the finer one counts. A message with several `entries`
-    costs so many times as much.
+
+def _parse_factor(value: str | float) -> float:
+    if isinstance(value, str) and not re.fullmatch(_FACTOR_PATTERN, value):
+        raise ValueError(f"expected a factor such as 10x, got {value!r}")
+    factor = float(value[:-1] if isinstance(value, str) else value)
+    if factor < 0:
+        raise OptionError((), f"expected 0 or more, got {value}", OptionCode.OUT_OF_RANGE)
+    return factor
+
+
+_FACTOR_PATTERN = r"\d+(\.\d+)?x"
+_ServiceTime = Annotated[
+    int,
+    Scalar(
+        "a duration such as 20ms",
+        {
+            "type": ["string", "number"],
+            "pattern": f"^{DURATION_PATTERN}$",
+            "minimum": 0,
+            "maximum": 0,
+        },
+        _parse_service_time,
+        serialize_duration,
+    ),
+]
+_Factor = Annotated[
+    float,
+    Scalar(
+        "a factor such as 10x",
+        {"type": ["string", "number"], "pattern": f"^{_FACTOR_PATTERN}$", "minimum": 0},
+        _parse_factor,
+    ),
+]
+
+
+class Costs(Options, kw_only=False):
+    """How long a simulated node is busy with each kind of message.
+
+    A kind is a message's tag in lowercase, or `tag/operation` if one type of message carries
+    several operations; the more specific kind wins. A message with several `entries` is charged
+    once per entry.
+
+    Attributes:
+        receive: The time to handle a message of this kind.
+        send: The time to send a message, by kind.
+        nodes: A factor for all service times, by node.
     """
 
-    receive: Mapping[str, Nanos] = {}
-    send: Mapping[str, Nanos] = {}
-    nodes: Mapping[NodeId, float] = {}
+    receive: Annotated[Mapping[str, _ServiceTime], Marker.EXTRA_KEYS] = {}
+    send: Mapping[str, _ServiceTime] = {}
+    nodes: Mapping[NodeId, _Factor] = {}
 
     def __bool__(self) -> bool:
         return any(self.receive.values()) or any(self.send.values())
@@ -95,7 +151,7 @@ def mistakes(costs: Costs, system: System) -> list[tuple[str, str]]:
     """What is wrong with a plan's costs for this system, as (field, what)."""
     known, nodes = kinds_of(system), everyone(system)
     problems = []
-    for words, around in ((costs.receive, "costs"), (costs.send, "costs.send")):
+    for words, around in ((costs.receive, "service_times"), (costs.send, "service_times.send")):
         for kind in words:
             if kind not in known:
                 what = f"{system.name!r} has no such message: {_hint(kind, known)}"
@@ -103,9 +159,9 @@ def mistakes(costs: Costs, system: System) -> list[tuple[str, str]]:
     for node in costs.nodes:
         if node not in nodes:
             what = f"there is no node {node!r}: {nearest(node, nodes)}"
-            problems.append((f"costs.nodes.{node}", what))
+            problems.append((f"service_times.nodes.{node}", what))
     if costs.nodes and not costs:
-        problems.append(("costs.nodes", "no message has a cost that could be multiplied"))
+        problems.append(("service_times.nodes", "no message has a cost that could be multiplied"))
     return problems
 
 

@@ -34,7 +34,7 @@ class Workload(Struct, frozen=True):
     time. `wrap(core, me, rng)` puts a client of the workload's own around the system's: a recipe,
     which makes several of the system's operations of one of its own (see
     harness.client.composite_ops); `needs` then names the system's operations, not the workload's,
-    and `asks` the workload's own, of which a plan's `require` wants to see some (empty: all of
+    and `asks` the workload's own, of which a plan's `thresholds` wants to see some (empty: all of
     `needs`). A system that supports all of `own` does them itself, without `wrap`. `roles` are
     those of nodes that its clients turn to; `keys` is how many it uses, `rate` how many operations
     a second there are where a plan does not say. It is `listable` if its checkers are right about

@@ -21,7 +21,7 @@ from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.cluster_config import changed, if_valid
 from weaklink.harness.fuzz.fault_schedules import Faults, is_bound
-from weaklink.harness.plan.schema import NOTHING, Named, Plan
+from weaklink.harness.plan.schema import NO_THRESHOLDS, Named, Plan
 from weaklink.harness.plan.tunables import Value
 from weaklink.harness.runner import build
 
@@ -45,7 +45,9 @@ def promising(plans: Sequence[Plan]) -> list[Plan]:
 def drawn_settings(plan: Plan) -> list[str]:
     """The names of the settings that may get other values in plans drawn from this one."""
     return [
-        name for name in boundary_values.drawable(build.settings_of(plan)) if name not in plan.tune
+        name
+        for name in boundary_values.drawable(build.settings_of(plan))
+        if name not in plan.overrides
     ]
 
 
@@ -62,7 +64,7 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
         title=f"Drawn from {base.name}",
         description="",
         nemesis=(),
-        require=NOTHING,
+        thresholds=NO_THRESHOLDS,
         seed=seed,
         test_count=1,
         path=None,
@@ -77,11 +79,15 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     if not stays:
         plan = changed(plan, plans, rng, watches=way == ISOLATED)
     if driver.capabilities.controls_schedule and rng.random() < SEARCHED:
-        plan = replace(plan, options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.options})
+        plan = replace(
+            plan, driver_options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.driver_options}
+        )
     if driver is DriverKind.SIM:
-        plan = replace(plan, options={**STEADY, **plan.options})
+        plan = replace(plan, driver_options={**STEADY, **plan.driver_options})
     share = {ISOLATED: 0, MIXED: rng.choice((0, 0.5))}.get(way, 1)  # of its own faults
-    is_alike = plan.system == base.system and plan.nodes >= base.nodes and plan.tune == base.tune
+    is_alike = (
+        plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
+    )
     for fault in own:
         if rng.random() < share and (is_alike or not is_bound(fault)):
             plan = _with_fault(plan, fault)
@@ -92,9 +98,9 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
 
 def drawn_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Value]:
     """The settings and the number of nodes that were drawn for a plan from these `plans`."""
-    values = {"nodes": plan.nodes, **plan.tune}
+    values = {"nodes": plan.nodes, **plan.overrides}
     bases = [one for one in plans if plan.name == _name(one)] or [plan]
-    given = [{"nodes": one.nodes, **one.tune} for one in bases]
+    given = [{"nodes": one.nodes, **one.overrides} for one in bases]
     return {name: it for name, it in values.items() if all(one.get(name) != it for one in given)}
 
 

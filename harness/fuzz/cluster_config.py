@@ -15,9 +15,10 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
-from weaklink.harness.plan.schema import SERVICES, Named, Plan, Witnesses
+from weaklink.harness.plan.schema import SERVICES, Named, PinnedClients, Plan
 from weaklink.harness.plan.tunables import own_name
 from weaklink.harness.runner import build
+from weaklink.harness.runner.system_config import effective_system
 
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
 TRIES = 20  # for times that go together
@@ -33,7 +34,7 @@ def takes_any_nodes(plan: Plan) -> bool:
     user's own may say how many are a quorum, and each of several services says how many it has."""
     if is_own(plan.system.name) and not plan.system.options:  # but it has their defaults
         return not boundary_values.count_nodes(build.settings_of(plan), plan.nodes)
-    return plan.system.name != SERVICES and not is_own(plan.system.name)
+    return effective_system(plan).name != SERVICES and not is_own(plan.system.name)
 
 
 def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -74,7 +75,7 @@ def _times(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 def _tuned(plan: Plan, tune: Mapping[str, Any]) -> Plan:
     """What the plan tunes itself stays."""
-    return replace(plan, tune={**tune, **plan.tune})
+    return replace(plan, overrides={**tune, **plan.overrides})
 
 
 def _shorter(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -90,10 +91,10 @@ def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     system = build.system_of(plan)
     has_slow_clients = isinstance(system, ExternalSystem) and system.client_settings.slow_start
     readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
-    if plan.witnesses or plan.ops or has_slow_clients:
+    if plan.pinned_clients or plan.ops or has_slow_clients:
         return plan
-    more = Witnesses(readers if system.capabilities.reads_anywhere else 0, writers)
-    plan = replace(plan, witnesses=more, concurrency=plan.concurrency + len(more))
+    more = PinnedClients(readers if system.capabilities.reads_anywhere else 0, writers)
+    plan = replace(plan, pinned_clients=more, concurrency=plan.concurrency + len(more))
     keys = rng.choice((20, 50) if more.writers else (1, 2))
     return if_valid(_with_option(plan, "keys", keys), plan) if rng.random() < 0.6 else plan
 
@@ -104,9 +105,9 @@ def _clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _burst(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    if plan.burst or not build.system_of(plan).roles:
+    if plan.burst_on_role_change or not build.system_of(plan).roles:
         return plan
-    return replace(plan, burst=rng.choice((10, 30)))
+    return replace(plan, burst_on_role_change=rng.choice((10, 30)))
 
 
 def _crowd(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -150,7 +151,7 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and
     links; a closer look at the invariants."""
-    settings = {**build.settings_of(plan), **plan.tune}
+    settings = {**build.settings_of(plan), **plan.overrides}
     skew = serialize_duration(round(between(rng, 100, 10_000)) * MS)
     drawn: dict[str, Any] = {}
     if not is_own(plan.system.name):
@@ -162,7 +163,7 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     for name, most in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
         drawn[name] = serialize_duration(round(between(rng, 50, min(most, 10_000))) * US)
     chosen = {n: it for n, it in drawn.items() if (n == "skew" or rng.random() < 0.5) and it}
-    return replace(plan, options={**plan.options, **chosen})
+    return replace(plan, driver_options={**plan.driver_options, **chosen})
 
 
 def _with_option(plan: Plan, name: str, value: Any) -> Plan:

@@ -61,7 +61,7 @@ class Faults:
         self._built = built = build.system_of(plan)
         self._is_live = not plan.driver.deterministic
         self._lasts = FAULT_DURATIONS_MS[select_driver(plan.driver, built)]
-        times = boundary_values.own_times(plan, {**build.settings_of(plan), **plan.tune})
+        times = boundary_values.own_times(plan, {**build.settings_of(plan), **plan.overrides})
         self._times = [time / MS for time in times]
         self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every
         self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))
@@ -188,7 +188,7 @@ class Faults:
     def _at_a_moment(self, lasts: float) -> dict[str, Any]:
         rng, built = self._rng, self._built
         sync = duration(
-            self._plan.options.get("fsync", serialize_duration(Options().fsync))
+            self._plan.driver_options.get("fsync", serialize_duration(Options().fsync))
         )  # of one write
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)

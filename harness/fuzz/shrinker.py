@@ -34,7 +34,14 @@ from weaklink.harness.fuzz.boundary_values import thresholds
 from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
-from weaklink.harness.plan.schema import NOTHING, Listed, Named, Plan, Witnesses, package_names
+from weaklink.harness.plan.schema import (
+    NO_THRESHOLDS,
+    Listed,
+    Named,
+    PinnedClients,
+    Plan,
+    package_names,
+)
 from weaklink.harness.runner import build
 
 SHORTEST = SECOND // 2
@@ -95,7 +102,7 @@ def failed(plan: Plan, history: History, result: Result | None, stopped: Nanos |
 def shrunk(first: Failed, shows: Shows, spent: Callable[[], float]) -> Failed:
     """The smallest run that was found before all of the time was `spent` (a share): with no more
     faults than the `first`, and no more operations. The first itself, where none was found."""
-    plan = replace(first.plan, description="", test_count=1, stop_on="", require=NOTHING)
+    plan = replace(first.plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS)
     search = _Search(replace(first, plan=plan), shows, spent)
     start = search.best
     timed = replace(plan, nemesis=explicit(plan, first.history))
@@ -192,13 +199,13 @@ def with_fewer_choices(
 ) -> Plan:
     """The plan of simulated programs with a list of the choices that it takes, of those that its
     run has `made`: all others are ordinary. The plan itself, where too many are left."""
-    options = {name: it for name, it in plan.options.items() if name != "depth"}
+    options = {name: it for name, it in plan.driver_options.items() if name != "depth"}
     left = dict(made)
 
     def leave_out(names: Collection[str]) -> bool:
         nonlocal left
         rest = {name: number for name, number in left.items() if name not in names}
-        if is_time() and shows(replace(plan, options={**options, "choices": rest})):
+        if is_time() and shows(replace(plan, driver_options={**options, "choices": rest})):
             left = rest
         return left is rest
 
@@ -213,7 +220,9 @@ def with_fewer_choices(
             if len(part := set(names[start : start + size])) < len(left):
                 leave_out(part)
         size = min(size, len(left))
-    return replace(plan, options={**options, "choices": left}) if len(left) <= CHOICES else plan
+    return (
+        replace(plan, driver_options={**options, "choices": left}) if len(left) <= CHOICES else plan
+    )
 
 
 def removed(plan: Plan, small: Plan) -> tuple[str, ...]:
@@ -228,9 +237,9 @@ def removed(plan: Plan, small: Plan) -> tuple[str, ...]:
     for what, (before, after) in sizes.items():
         if isinstance(before, int) and isinstance(after, int) and after < before:
             gone.append(f"{before - after} of {before} {what}")
-    options = {*plan.options} - {*small.options, "depth"}
+    options = {*plan.driver_options} - {*small.driver_options, "depth"}
     options |= {*plan.workload.options} - {*small.workload.options}
-    options |= {*plan.tune} - {*small.tune}
+    options |= {*plan.overrides} - {*small.overrides}
     return (*gone, *(f"the option {name}" for name in sorted(options)))
 
 
@@ -282,8 +291,8 @@ def _later(run: Failed, misses: int, rng: Random) -> Plan | None:
     ops = plan.ops and tuple(op for i, op in enumerate(plan.ops) if op.at >= gone or i in kept)
     later = _shifted(replace(plan, nemesis=faults, ops=ops), -gone, QUIET // 2)
     later = _steady(_rounded(replace(later, time_limit=plan.time_limit - gone)))
-    lower = {**plan.tune, **thresholds(_reached(run), rng)}
-    return replace(_with_more_copies(later), tune=lower) if rng.random() < 0.6 else later
+    lower = {**plan.overrides, **thresholds(_reached(run), rng)}
+    return replace(_with_more_copies(later), overrides=lower) if rng.random() < 0.6 else later
 
 
 def _lower(run: Failed, misses: int, rng: Random) -> Plan | None:
@@ -293,12 +302,12 @@ def _lower(run: Failed, misses: int, rng: Random) -> Plan | None:
         return None
     ops, core = plan.ops, _core(run)
     ops = ops and tuple(op for i, op in enumerate(ops) if i in core or rng.random() < 0.4)
-    return _steady(replace(plan, tune={**plan.tune, **lower}, ops=ops))
+    return _steady(replace(plan, overrides={**plan.overrides, **lower}, ops=ops))
 
 
 def _reached(run: Failed) -> dict[str, int]:
     """The system's thresholds that can be lower, and that the run may have reached."""
-    settings = {**build.settings_of(run.plan), **run.plan.tune}
+    settings = {**build.settings_of(run.plan), **run.plan.overrides}
     counts = {name: it for name, it in settings.items() if isinstance(it, int) and it < 2 * run.ops}
     return {name: counts[name] for name in thresholds(counts, Random(0))}
 
@@ -391,7 +400,7 @@ def _steadier(run: Failed, misses: int, rng: Random) -> Plan | None:
 def _steady(plan: Plan) -> Plan:
     """A plan of simulated cores in which a change at one time leaves later chance as it is."""
     return (
-        replace(plan, options={**STEADY, **plan.options})
+        replace(plan, driver_options={**STEADY, **plan.driver_options})
         if build.driver_kind(plan) is DriverKind.SIM
         else plan
     )
@@ -420,10 +429,14 @@ def _plain(plan: Plan) -> Iterable[Plan]:
     load = plan.workload
     varied = sorted(load.options.keys() & VARIED - {"keys"})
     yield _rounded(plan)
-    yield replace(plan, burst=0)
-    yield replace(plan, witnesses=Witnesses(), concurrency=plan.concurrency - len(plan.witnesses))
-    for names in dict.fromkeys((tuple(plan.tune), *((name,) for name in plan.tune))):
-        yield replace(plan, tune=_without(plan.tune, *names))
+    yield replace(plan, burst_on_role_change=0)
+    yield replace(
+        plan,
+        pinned_clients=PinnedClients(),
+        concurrency=plan.concurrency - len(plan.pinned_clients),
+    )
+    for names in dict.fromkeys((tuple(plan.overrides), *((name,) for name in plan.overrides))):
+        yield replace(plan, overrides=_without(plan.overrides, *names))
     if _is_spelled_out(plan):  # so these have no say
         yield replace(plan, workload=Named(load.name, _without(load.options, *varied)), rate=0.0)
     keys = load.options.get("keys", build.workload(plan).keys)
@@ -439,8 +452,8 @@ def _plain(plan: Plan) -> Iterable[Plan]:
                 for op in plan.ops
             )
             yield replace(plan, concurrency=clients, ops=ops)
-    for name in sorted(plan.options.keys() - {"choices", "invariants", *STEADY}):
-        yield replace(plan, options=_without(plan.options, name))
+    for name in sorted(plan.driver_options.keys() - {"choices", "invariants", *STEADY}):
+        yield replace(plan, driver_options=_without(plan.driver_options, name))
     for name in varied:
         yield replace(plan, workload=Named(load.name, _without(load.options, name)))
 
@@ -506,7 +519,7 @@ def _listed(run: Failed) -> Plan | None:
     plan, invoked = run.plan, [call.invoke for call in run.history.calls]
     if len(invoked) > MOST_OPS:
         return None
-    plan = replace(plan, burst=0)
+    plan = replace(plan, burst_on_role_change=0)
     if not build.workload(plan).listable:
         return replace(plan, ops=tuple(Listed(o.time) for o in invoked if o.time < plan.time_limit))
     end = max(plan.time_limit, _in_ms(run.until or 0) + MS)
@@ -514,7 +527,7 @@ def _listed(run: Failed) -> Plan | None:
     for op in invoked:
         key = None if op.key is UNSET else op.key
         ops.append(Listed(op.time, _client(plan, op), op.f, key, op.value, op.node or ""))
-    plan = replace(plan, ops=tuple(ops), witnesses=Witnesses())
+    plan = replace(plan, ops=tuple(ops), pinned_clients=PinnedClients())
     return _up_to(replace(plan, nemesis=explicit(plan, run.history)), end)
 
 

@@ -21,11 +21,10 @@ from weaklink.harness.base.errors import CUT, ErrorInfo
 from weaklink.harness.base.file_names import LOG
 from weaklink.harness.history.op import ASSERTION, LOGGED, NEMESIS, Op
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.plan.yaml_source import values_in
+from weaklink.harness.plan.yaml_source import SHORTEST, values_in
 
 T = TypeVar("T")
 
-SHORTEST = 6  # characters: a shorter value, like a number, is also found where it is not meant
 _IN_URL = re.compile(r"://[^/:@\s]*:([^/\s]+)@")  # a password
 # What else is escaped in the JSON of Go, of Gson, of .NET and of PHP.
 _ESCAPES = (

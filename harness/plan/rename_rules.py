@@ -17,10 +17,11 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from weaklink.harness.base.errors import SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, format_path
 from weaklink.harness.contracts.system import is_own
-from weaklink.harness.plan.schema import OPERATIONS, PROGRAM, SERVICES
-from weaklink.harness.plan.yaml_source import Mistake, Place, Tree
+from weaklink.harness.plan.schema import IMPLIED_SYSTEMS, IMPLIED_WORKLOADS, PROGRAM, SERVICES
+from weaklink.harness.plan.yaml_source import Tree
 
 
 class Scope(Enum):
@@ -108,14 +109,16 @@ class _Component(NamedTuple):
 class Renamer:
     """Applies rules to the tree of one plan, and collects warnings and errors."""
 
-    def __init__(self, rules: Sequence[RenameRule], root: Tree, issues: list[Mistake]) -> None:
+    def __init__(
+        self, rules: Sequence[RenameRule], root: Tree, issues: list[ValidationIssue]
+    ) -> None:
         self.warnings: list[str] = []
         self._rules = rules
         self._root = root
         self._issues = issues
-        self._override: Place | None = None
+        self._override: SourceLocation | None = None
 
-    def apply(self, override: Place | None = None) -> None:
+    def apply(self, override: SourceLocation | None = None) -> None:
         """Translate the tree in place.
 
         Args:
@@ -182,7 +185,7 @@ class Renamer:
                 del parent.value[key]
                 subject = "this option" if rule.value is None else f"`{rule.value}`"
                 self._fail(node, f"{subject} was removed; {rule.hint}", OptionCode.REMOVED_OPTION)
-        settings, prefix = self._root.child("tune"), component.setting_prefix
+        settings, prefix = self._root.child("overrides"), component.setting_prefix
         if isinstance(rule, RenamedKey) and settings and prefix is not None:
             if settings.child(prefix + rule.path):
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
@@ -233,7 +236,9 @@ class Renamer:
         self.warnings.append(f"{node.place}: {message}")
 
     def _fail(self, node: Tree, message: str, code: OptionCode) -> None:
-        self._issues.append(Mistake(node.place, format_path(node.path or ()), message, code))
+        self._issues.append(
+            ValidationIssue(node.place, format_path(node.path or ()), message, code)
+        )
 
 
 def _name_key(scope: Scope) -> str:
@@ -247,7 +252,7 @@ def _name_of(node: Tree | None, scope: Scope) -> str:
     name = node.child(_name_key(scope)) or node
     if isinstance(name.value, str):
         return name.value
-    implied = {"command": PROGRAM, "services": SERVICES, "operations": OPERATIONS}
+    implied = {Scope.SYSTEM: IMPLIED_SYSTEMS, Scope.WORKLOAD: IMPLIED_WORKLOADS}.get(scope, {})
     return next((name for key, name in implied.items() if node.child(key)), "")
 
 

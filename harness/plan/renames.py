@@ -16,7 +16,32 @@ def _negate(value: object) -> object:
     return not value if isinstance(value, bool) else value
 
 
-_TOP_LEVEL: tuple[RenameRule, ...] = ()
+def _integer_to_bool(value: object) -> object:
+    return bool(value) if type(value) is int and value >= 0 else value
+
+
+_LOG_KEYS = {"never": "forbid", "except": "allow", "known": "builtin_patterns"}
+
+_TOP_LEVEL: tuple[RenameRule, ...] = (
+    RenamedKey(Scope.PLAN, "promises", "properties"),
+    RenamedKey(Scope.PLAN, "require", "thresholds"),
+    RenamedKey(Scope.PLAN, "thresholds.ok", "min_ok_ops"),
+    RenamedKey(Scope.PLAN, "thresholds.during_faults", "min_ok_ops_during_faults"),
+    RenamedKey(Scope.PLAN, "thresholds.faults", "all_faults_applied", _integer_to_bool),
+    RenamedKey(Scope.PLAN, "witnesses", "pinned_clients"),
+    RenamedKey(Scope.PLAN, "tune", "overrides"),
+    RenamedKey(Scope.PLAN, "costs", "service_times"),
+    RenamedKey(Scope.PLAN, "burst", "burst_on_role_change"),
+    RenamedKey(Scope.PLAN, "recovery", "recovery_time"),
+    RenamedKey(Scope.PLAN, "options", "driver_options"),
+    *(
+        RenamedKey(scope, f"{logs}.{old}", new)
+        for scope in (Scope.PLAN, Scope.SYSTEM)
+        for logs in ("logs", "logs.services.*")
+        for old, new in _LOG_KEYS.items()
+    ),
+    *(RenamedKey(Scope.SERVICE, f"logs.{old}", new) for old, new in _LOG_KEYS.items()),
+)
 
 
 # Options of drivers.

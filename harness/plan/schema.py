@@ -1,142 +1,390 @@
-"""A plan: one YAML file that says what to run, what to break, and what should come out."""
+"""The typed structure of a plan, and its serialization to YAML."""
 
 from __future__ import annotations
 
 import re
 from collections import Counter
 from collections.abc import Mapping
-from functools import cached_property
+from difflib import get_close_matches
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any, Literal
 
-from msgspec import UNSET, Struct, to_builtins
-from msgspec.structs import asdict, fields
+from msgspec import UNSET, Meta, Struct
 
-from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import (
+    Duration,
+    OneOrMany,
+    OptionCode,
+    OptionError,
+    Options,
+    PositiveDuration,
+    Scalar,
+    convert_value,
+    describe_value,
+    dump_options,
+)
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import history_name
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.plan.ssh_target import has_password, remote
 
-PROGRAM = "program"  # the system of whoever has a command instead of a name
-SERVICES = "services"  # that of whoever has several kinds of processes
-OPERATIONS = "operations"  # the workload of whoever says what clients do in words of their own
-ALONE = "n"  # the only service of a system that has no others
+PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
+SERVICES = "services"  # The system of a plan with several kinds of processes.
+OPERATIONS = "operations"  # The workload of a plan that defines its own operations.
+DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
+# The keys that identify a component which has no `name`.
+IMPLIED_SYSTEMS = {"command": PROGRAM, "services": SERVICES}
+IMPLIED_WORKLOADS = {"operations": OPERATIONS}
+
+HOSTS = ("local", "namespaces")
+# These limits exceed what any machine can run. They keep a typo from exhausting its memory.
+MAX_CLIENTS, MAX_NODES, MAX_RUNS = 10_000, 100, 1_000_000
+MIN_RATE = 0.0001  # Operations per second.
+MAX_NAME_LENGTH = 80
+# Entries of results/ that the directory of a plan must not replace.
+RESERVED_NAMES = (
+    *("current", "latest", "nights"),
+    *("index.html", "runs.html", "failures.json", "README.md"),
+)
+SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
+_NAME_PATTERN = r"\w[\w.+@-]*"
+_PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
 _TEXT, _MAP = "tag:yaml.org,2002:str", "tag:yaml.org,2002:map"
 
 
 class Named(Struct, frozen=True):
-    """A thing by its registered name, with its options: `zookeeper` or `{name: zookeeper, ...}`."""
+    """A component by its registered name, with its options as plain data.
+
+    A plan writes it as `zookeeper` or as `{name: zookeeper, ...}`. The options are converted to the
+    component's own struct when the component is built.
+    """
 
     name: str
     options: Mapping[str, Any] = {}
 
 
-class Require(Struct, frozen=True):
-    """The evidence below which a verdict is `unknown: too little observed`.
+def _parse_component(key: str, implied: Mapping[str, str], data: str | Mapping[str, Any]) -> Named:
+    if isinstance(data, str):
+        return Named(data)
+    if key in data:
+        if not isinstance(data[key], str):
+            message = f"expected a name, got {describe_value(data[key])}"
+            raise OptionError((key,), message, OptionCode.WRONG_TYPE)
+        return Named(data[key], {k: v for k, v in data.items() if k != key})
+    for option, name in implied.items():
+        if option in data:
+            return Named(name, dict(data))
+    keys = [key, *implied]
+    close = [(typo, it) for it in keys for typo in get_close_matches(it, list(data), n=1)]
+    hint = f"; is {close[0][0]!r} a misspelling of {close[0][1]!r}?" if close else ""
+    message = f"expected a mapping with {' or '.join(map(repr, keys))}{hint}"
+    raise OptionError((), message, OptionCode.MISSING_KEY)
 
-    `ok`: ok operations of each f that the plan's workload uses; `reads_per_node`: ok reads answered
-    by each node; `during_faults`: ok operations while each kind of fault was in force (0 where a
-    plan means to stop everything); `faults`: whether each of the plan's faults has to take hold (0
-    or 1).
+
+def _component_type(key: str, implied: Mapping[str, str]) -> Scalar:
+    return Scalar(
+        f"a name or a mapping with {key!r}",
+        {"type": ["string", "object"]},
+        partial(_parse_component, key, implied),
+        lambda component: {key: component.name, **component.options},
+    )
+
+
+def _parse_name(name: str) -> str:
+    if not re.fullmatch(_NAME_PATTERN, name):
+        raise ValueError(f"{name!r} cannot name a directory: use letters, digits, - _ and .")
+    if name in RESERVED_NAMES:
+        raise ValueError(f"{name!r} is reserved: results/ has an entry with that name")
+    if len(name) > MAX_NAME_LENGTH:
+        message = f"expected at most {MAX_NAME_LENGTH} characters, got {len(name)}"
+        raise OptionError((), message, OptionCode.OUT_OF_RANGE)
+    return name
+
+
+class ClientsPerNode(int):
+    """A `concurrency` written as Jepsen's "2n". The parser multiplies it by the number of nodes."""
+
+
+def _parse_concurrency(data: int | str) -> int:
+    if isinstance(data, int):
+        clients: int = convert_value(Annotated[int, Meta(ge=1, le=MAX_CLIENTS)], data)
+        return clients
+    if not re.fullmatch(_PER_NODE_PATTERN, data):
+        raise ValueError(f"expected an integer, or a number per node such as 2n, got {data!r}")
+    return ClientsPerNode(data[:-1])
+
+
+def _parse_rate(rate: float) -> float:
+    if rate and rate < MIN_RATE:
+        message = f"expected 0, or at least {MIN_RATE} per second, got {rate}"
+        raise OptionError((), message, OptionCode.OUT_OF_RANGE)
+    return float(rate)
+
+
+_SshAddress = Annotated[
+    str, Scalar("an address", {"type": "string"}, lambda text: str(remote(text)))
+]
+_HOSTS_EXPECTED = f"{', '.join(HOSTS)} or addresses such as ssh://user@host:22"
+
+
+def _parse_hosts(data: str | list[Any]) -> str | tuple[str, ...]:
+    if isinstance(data, str):
+        if data in HOSTS:
+            return data
+        if not data.startswith("ssh://") and not has_password(data):
+            raise ValueError(f"expected {_HOSTS_EXPECTED}, got {data!r}; {nearest(data, HOSTS)}")
+        data = [part.strip() for part in data.split(",")]  # As the --hosts flag has them.
+    if not data:
+        raise ValueError(f"expected {_HOSTS_EXPECTED}, got an empty list")
+    addresses: tuple[str, ...] = convert_value(tuple[_SshAddress, ...], data)
+    return addresses
+
+
+def _parse_setting(value: float | str) -> float | str:
+    if not re.fullmatch(SETTING_PATTERN, str(value)):
+        raise ValueError(f"expected a number, or a duration such as 300ms, got {value!r}")
+    return value
+
+
+def _parse_log_pattern(text: str) -> str:
+    try:
+        re.compile(text)
+    except (re.error, OverflowError, RecursionError) as error:
+        hint = "write \\ before ( [ * + ? to match the character itself"
+        raise ValueError(f"{text!r} is not a regular expression ({error}); {hint}") from None
+    if not text:
+        raise ValueError("an empty pattern matches every line")
+    return text
+
+
+_NonNegative = Annotated[int, Meta(ge=0)]
+_System = Annotated[Named, _component_type("name", IMPLIED_SYSTEMS)]
+_Workload = Annotated[Named, _component_type("name", IMPLIED_WORKLOADS)]
+_Fault = Annotated[Named, _component_type("fault", {})]
+_Name = Annotated[
+    str, Scalar("a name", {"type": "string", "maxLength": MAX_NAME_LENGTH}, _parse_name)
+]
+_Rate = Annotated[float, Scalar("a number", {"type": "number", "minimum": 0}, _parse_rate)]
+_Concurrency = Annotated[
+    int,
+    Scalar(
+        "an integer, or a number per node such as 2n",
+        {
+            "type": ["integer", "string"],
+            "minimum": 1,
+            "maximum": MAX_CLIENTS,
+            "pattern": f"^{_PER_NODE_PATTERN}$",
+        },
+        _parse_concurrency,
+    ),
+]
+_Hosts = Annotated[
+    str | tuple[str, ...],
+    Scalar(
+        _HOSTS_EXPECTED,
+        {
+            "type": ["string", "array"],
+            "pattern": rf"^({'|'.join(HOSTS)}|ssh://.+|.*\$\{{.*)$",
+            "items": {"type": "string", "pattern": r"^ssh://|\$\{"},
+            "minItems": 1,
+            "examples": list(HOSTS),
+        },
+        _parse_hosts,
+    ),
+]
+_Setting = Annotated[
+    int | float | str,
+    Scalar(
+        "a number, or a duration such as 300ms",
+        {"type": ["number", "string"], "minimum": 0, "pattern": f"^{SETTING_PATTERN}$"},
+        _parse_setting,
+    ),
+]
+_LogPattern = Annotated[
+    str, Scalar("a regular expression", {"type": "string", "minLength": 1}, _parse_log_pattern)
+]
+
+
+class Thresholds(Options, kw_only=False):
+    """The minimum evidence for a valid verdict. With less, the verdict is unknown.
+
+    Attributes:
+        min_ok_ops: Successful operations of each type that the workload uses.
+        reads_per_node: Successful reads that each node must have served.
+        min_ok_ops_during_faults: Successful operations while each kind of fault was active. Use 0
+            if the faults are meant to stop the whole system.
+        all_faults_applied: Whether each fault of the plan must have been applied.
     """
 
-    ok: int = 10
-    reads_per_node: int = 1
-    during_faults: int = 1
-    faults: int = 1
+    min_ok_ops: _NonNegative = 10
+    reads_per_node: _NonNegative = 1
+    min_ok_ops_during_faults: _NonNegative = 1
+    all_faults_applied: bool = True
 
 
-NOTHING = Require(0, 0, 0, 0)
+NO_THRESHOLDS = Thresholds(0, 0, 0, all_faults_applied=False)
 
 
-class Witnesses(Struct, frozen=True):
-    """How many of a plan's clients, the last ones, only read and only write at the nodes that
-    faults hit (harness.generator.pinned_clients)."""
+class PinnedClients(Options, kw_only=False):
+    """Clients that only use the nodes which faults affect. They are part of `concurrency`.
 
-    readers: int = 0
-    writers: int = 0
+    Attributes:
+        readers: The number of pinned clients that only read.
+        writers: The number of pinned clients that only write.
+    """
+
+    readers: _NonNegative = 0
+    writers: _NonNegative = 0
 
     def __len__(self) -> int:
         return self.readers + self.writers
 
 
-class Listed(Struct, frozen=True, omit_defaults=True):
-    """One of a plan's `ops`: what the `client` of this number asks `at` a time of the run. Without
-    an `f` it is only a time, and the workload says what is asked, and by whom."""
+class Listed(Options, kw_only=False):
+    """A scheduled operation. With only `at`, the workload chooses the operation and the client.
 
-    at: Nanos
-    client: int | None = None
+    Attributes:
+        at: The time since the start of the run.
+        client: The client's number, from 0.
+        f: The type of operation, such as `read` or `write`.
+        key: The key to operate on.
+        value: The operation's argument.
+        node: The node to send it to. By default, the client's own.
+    """
+
+    at: Duration
+    client: _NonNegative | None = None
     f: str = ""
     key: Any = None
     value: Any = None
     node: str = ""
 
+    def __post_init__(self) -> None:
+        given = {"client": self.client is not None, "f": bool(self.f)}
+        if any(given.values()) or self.node or (self.key, self.value) != (None, None):
+            for key in (key for key, is_given in given.items() if not is_given):
+                message = "required, unless `at` is the only key"
+                raise OptionError((key,), message, OptionCode.MISSING_KEY)
+
     @property
     def invocation(self) -> Op:
-        """The operation, for a generator."""
+        """The operation, as a generator emits it."""
         key = UNSET if self.key is None else self.key
         return invoke(self.f, self.value, key=key, node=self.node or UNSET, time=self.at)
 
 
-class Logs(Struct, frozen=True, omit_defaults=True, rename={"but": "except"}):
-    """What nodes must not log: a line that matches one of the regular expressions in `never`,
-    unless it also matches one in `but`. With `known`, what Weaklink knows of a database is
-    forbidden, too. `services` has more of the same for the nodes of one service."""
+class Logs(Options, kw_only=False):
+    """What nodes must not log.
 
-    never: tuple[str, ...] = ()
-    but: tuple[str, ...] = ()
-    known: bool = True
+    Attributes:
+        forbid: Regular expressions. A log line that matches one fails the run.
+        allow: Regular expressions for exceptions to `forbid`.
+        builtin_patterns: Whether the patterns that Weaklink has for a database are forbidden too.
+        services: Additional rules for the nodes of each service.
+    """
+
+    forbid: OneOrMany[_LogPattern] = ()
+    allow: OneOrMany[_LogPattern] = ()
+    builtin_patterns: bool = True
     services: Mapping[str, Logs] = {}
 
     def __add__(self, other: Logs) -> Logs:
-        services = {
-            name: self.services.get(name, Logs()) + other.services.get(name, Logs())
-            for name in (*self.services, *other.services)
-        }
-        never, but = dict.fromkeys(self.never + other.never), dict.fromkeys(self.but + other.but)
-        return Logs(tuple(never), tuple(but), self.known and other.known, services)
+        return Logs(
+            forbid=tuple(dict.fromkeys(self.forbid + other.forbid)),
+            allow=tuple(dict.fromkeys(self.allow + other.allow)),
+            builtin_patterns=self.builtin_patterns and other.builtin_patterns,
+            services={
+                name: self.services.get(name, Logs()) + other.services.get(name, Logs())
+                for name in (*self.services, *other.services)
+            },
+        )
 
 
-class Plan(Struct, frozen=True, dict=True):
-    """A plan as it is run. Times are ns. The keys of the YAML file are these names."""
+class PlanDocument(Options, kw_only=False):
+    """A test plan: what to run, which faults to inject, and which verdicts to expect.
 
-    name: str
-    system: Named
-    workload: Named
+    Attributes:
+        name: The name of the plan's directory in results/. By default, the name of the file.
+        system: The system under test: a name, a mapping with options, or a YAML file.
+        workload: What the clients do, and how their history is checked.
+        title: One line for reports.
+        description: What the plan demonstrates.
+        seed: The seed of the first run.
+        driver: Whether to simulate the system or to run real processes.
+        nemesis: The faults to inject.
+        nemesis_interval: The mean time between faults that have no schedule of their own.
+        time_limit: How long the workload runs.
+        concurrency: The number of clients, or a number per node such as `2n`.
+        rate: Operations per second over all clients. 0 means as fast as possible.
+        burst_on_role_change: How many operations run ten times as fast after a node's role changes.
+        pinned_clients: Clients that only use the nodes which faults affect.
+        ops: An explicit schedule of operations, instead of a rate.
+        test_count: The number of runs, with consecutive seeds.
+        nodes: The number of nodes. With `services`, set it in each service instead.
+        hosts: Where live nodes run: `local`, `namespaces`, or a list of ssh:// addresses.
+        recovery_time: The time between healing the last fault and the final reads.
+        checkers: Additional checkers, by name or as `module:factory`.
+        expect: The expected verdict of each checker. The default is `valid`.
+        thresholds: The minimum evidence for a valid verdict.
+        stop_on: Set to `invalid` to stop the run at the first violation.
+        logs: What nodes must not log.
+        service_times: How long a simulated node takes to handle each kind of message.
+        properties: Named queries with expected results.
+        driver_options: Options of the driver, such as `latency` or `base_port`.
+        overrides: Other values for numeric settings of the system, by name.
+    """
+
+    name: _Name
+    system: _System
+    workload: _Workload
     title: str = ""
     description: str = ""
-    seed: int = 0
+    seed: _NonNegative = 0
     driver: DriverMode = DriverMode.SIM
-    nemesis: tuple[Named, ...] = ()  # name: the fault (partition, kill, pause, packet); options
-    nemesis_interval: Nanos = 10 * SECOND
-    time_limit: Nanos = 20 * SECOND
-    concurrency: int = 10
-    rate: float = 0.0  # operations a second over all threads; 0: as fast as they can
-    burst: int = 0  # operations that come ten times as fast when a role has changed
-    witnesses: Witnesses = Witnesses()
-    ops: tuple[Listed, ...] | None = None  # all that clients ask, in place of a rate
-    test_count: int = 1
-    nodes: int = 3
-    hosts: str | tuple[str, ...] = "local"  # or "namespaces", or ssh:// addresses
-    recovery: Nanos = 5 * SECOND
-    checkers: tuple[str, ...] = ()  # further ones, by name
-    expect: Mapping[str, str] = {}
-    require: Require = Require()
-    stop_on: str = ""
-    logs: Logs = Logs()  # with what its system says
-    costs: Costs = Costs()
-    promises: tuple[Mapping[str, Any], ...] = ()  # in words, each with its question
-    options: Mapping[str, Any] = {}  # the driver's own: latency, base_port, ...
-    tune: Mapping[str, Any] = {}  # other values for the system's settings (harness.plan.tunables)
+    nemesis: OneOrMany[_Fault] = ()
+    nemesis_interval: PositiveDuration = 10 * SECOND
+    time_limit: PositiveDuration = 20 * SECOND
+    concurrency: _Concurrency = 10
+    rate: _Rate = 0.0
+    burst_on_role_change: _NonNegative = 0
+    pinned_clients: PinnedClients = PinnedClients()
+    ops: tuple[Listed, ...] | None = None
+    test_count: Annotated[int, Meta(ge=1, le=MAX_RUNS)] = 1
+    nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 3
+    hosts: _Hosts = "local"
+    recovery_time: Duration = 5 * SECOND
+    checkers: OneOrMany[str] = ()
+    expect: Mapping[str, Verdict] = {}
+    thresholds: Thresholds = Thresholds()
+    stop_on: Literal["", "invalid"] = ""
+    logs: Logs = Logs()
+    service_times: Costs = Costs()
+    properties: tuple[Mapping[str, Any], ...] = ()
+    driver_options: Mapping[str, Any] = {}
+    overrides: Mapping[str, _Setting] = {}
+
+
+class Plan(PlanDocument, dict=True):
+    """A plan as it is run: the keys of the file, with durations in nanoseconds.
+
+    Attributes:
+        path: The file that the plan was read from.
+        variables: The text of values that use `${NAME}` and may be secrets; see `Tree.variables`.
+        debug: A node, and the time at which to stop it for a debugger.
+    """
+
     path: Path | None = None
-    variables: Mapping[tuple[str, str], str] = {}  # what is saved as written: Tree.variables
-    debug: tuple[str, Nanos] | None = None  # a node, and when somebody is to look at it
+    variables: Mapping[tuple[str, str], str] = {}
+    debug: tuple[str, Nanos] | None = None
 
     @cached_property
     def built(self) -> list[Any]:
-        """The parts that harness.runner.build made to validate this very plan, until its run takes
-        them. It is no field, so a plan that is changed, or sent to another process, has none."""
+        """The parts that were built to validate this plan, until its run takes them."""
         return []
 
 
@@ -177,29 +425,17 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     """
     import yaml
 
-    document = {field.encode_name: getattr(plan, field.name) for field in fields(Plan)}
-    del document["path"], document["variables"], document["debug"]
-    for key in ("system", "workload"):
-        document[key] = {"name": document[key].name, **document[key].options}
-    document["nemesis"] = [{"fault": fault.name, **fault.options} for fault in plan.nemesis]
-    document["require"] = asdict(plan.require)
-    document["witnesses"] = asdict(plan.witnesses)
-    for key in ("burst", "witnesses", "tune"):
-        if not getattr(plan, key):
-            del document[key]
-    document["logs"] = to_builtins(plan.logs)
-    for key in ("nemesis_interval", "time_limit", "recovery"):
-        document[key] = serialize_duration(document[key])
-    document["costs"] = _costs(plan.costs)
-    for field in fields(Plan) if is_short else ():
-        default = field.default_factory() if callable(field.default_factory) else field.default
-        if getattr(plan, field.name) == default or field.name in ("title", "description"):
-            document.pop(field.encode_name, None)
+    document = dump_options(plan, PlanDocument, omit_defaults=is_short)
+    if not is_short:
+        document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
+    unused = ("burst_on_role_change", "pinned_clients", "overrides")
+    omitted = [key for key in unused if not getattr(plan, key)]
+    for key in (*omitted, *(("title", "description") if is_short else ())):
+        document.pop(key, None)
     head = f"# Run again with: {command}\n" if command else ""
+    ops = document.pop("ops", None)
     document = _plain(document, plan.variables)
-    document.pop("ops", None)
-    if plan.ops is not None:  # last, and one a line
-        ops = ({**to_builtins(op), "at": serialize_duration(op.at)} for op in plan.ops)
+    if ops is not None:  # Last, and one per line.
         document["ops"] = [_Line(_plain(op, {})) for op in ops]
 
     class Dumper(yaml.SafeDumper):
@@ -219,26 +455,14 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     )
 
 
-def _costs(costs: Costs) -> dict[str, Any]:
-    """As a plan writes them."""
-    document: dict[str, Any] = {
-        kind: serialize_duration(cost) for kind, cost in costs.receive.items()
-    }
-    if costs.send:
-        document["send"] = {kind: serialize_duration(cost) for kind, cost in costs.send.items()}
-    if costs.nodes:
-        document["nodes"] = dict(costs.nodes)
-    return document
-
-
 def lasting(field: str) -> str:
     """What a field is called among a plan's `variables`. Faults change places when a plan is made
     smaller, and the patterns for logs are gathered from several places.
 
-    >>> lasting(".nemesis.3.command.1"), lasting(".system.logs.never.0"), lasting(".options.a")
-    ('.nemesis.command.1', '.logs', '.options.a')
+    >>> lasting(".nemesis.3.command.1"), lasting(".system.logs.forbid.0"), lasting(".rate")
+    ('.nemesis.command.1', '.logs', '.rate')
     """
-    if re.search(r"\.logs(\.services\.[^.]+)?\.(never|except)(\.\d+)?$", field):
+    if re.search(r"\.logs(\.services\.[^.]+)?\.(forbid|allow)(\.\d+)?$", field):
         return ".logs"
     return re.sub(r"^\.nemesis\.\d+", ".nemesis", field)
 

@@ -80,5 +80,5 @@ class Access(Struct, frozen=True):
         for name, value in values.items():
             expected, kind = ("true or false", bool) if name.startswith("acc") else ("text", str)
             if not isinstance(value, kind):
-                raise UserError(f"options.{name}: expected {expected}, got {value!r}")
+                raise UserError(f"driver_options.{name}: expected {expected}, got {value!r}")
         return cls(**values)

@@ -2,7 +2,7 @@
 
 They are the options of a system with their defaults, and what a program is told in its command, its
 environment and its configuration files. One of a service has that service's name before its own:
-`api --batch-size`. A plan's `tune` gives them other values.
+`api --batch-size`. A plan's `overrides` gives them other values.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import PurePath
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
-from weaklink.harness.plan.schema import ALONE, PROGRAM
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, PROGRAM, SETTING_PATTERN
 
 Value = int | float | str  # a text is a time with its unit
 Options = Mapping[str, Any]
@@ -23,11 +23,10 @@ Defaults = Callable[[str], Options]  # the options that a system of this name ta
 Change = Callable[[str, Value], Value]
 
 SCRIPTS = frozenset((".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar"))
-NUMBER = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _WORDS = "\0"  # between those of a command
 _NAMED = re.compile(
     r"(?<![\w.-])(-{0,2}[A-Za-z][\w.-]*)([\"']? *[=:] *[\"']?| +|\0)"
-    rf"(\d{{1,3}}(?:_\d{{3}}){{1,3}}|{NUMBER})(?![\w.:{{/-]|,\d)"
+    rf"(\d{{1,3}}(?:_\d{{3}}){{1,3}}|{SETTING_PATTERN})(?![\w.:{{/-]|,\d)"
 )
 _CONSTANT = re.compile(
     r"\b(\w+)[\"']? *(?::[\w ]{1,80})?= *(\d[\d_]{0,11}(?:\.\d+)?)(?: *\* *(\w+))?"
@@ -65,7 +64,7 @@ def settings(name: str, options: Options, defaults: Defaults) -> dict[str, Value
 
 
 def tuned(name: str, options: Options, defaults: Defaults, tune: Options) -> Options:
-    """The options with which the settings in `tune` have those values.
+    """The options with which the settings in `overrides` have those values.
 
     >>> tuned("program", {"command": ["./kv", "--batch", "64"]}, lambda name: {}, {"--batch": 2})
     {'command': ['./kv', '--batch', '2']}
@@ -135,7 +134,7 @@ def _changed(
             return value
         if not isinstance(value, str):
             return change(whose + key, value)
-        if not re.fullmatch(NUMBER, value):
+        if not re.fullmatch(SETTING_PATTERN, value):
             return value
         new = change(whose + key, old := _value(value))
         return value if new == old else str(new)
@@ -152,7 +151,7 @@ def _changed(
 
     def service(called: str, given: Any) -> Any:
         spec, its = {given: {}} if isinstance(given, str) else given, f"{called} "
-        its = "" if called == ALONE else its
+        its = "" if called == DEFAULT_SERVICE else its
         if "command" in spec:
             return _changed(PROGRAM, spec, defaults, change, its)
         return {

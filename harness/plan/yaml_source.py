@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from weaklink.harness.base.errors import PlanError
-from weaklink.harness.base.options import OptionCode, OptionPath, format_path
+from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.options import OptionCode, OptionPath, describe_value, format_path
 from weaklink.harness.contracts.system import name_of
 
 if TYPE_CHECKING:
     import yaml
 
 _VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-([^}]*))?\}")
+SHORTEST = 6  # Characters of a secret. A shorter value also occurs where it is not meant.
 LONGEST = 1_000_000  # characters of a plan: no more are read
 MOST_VALUES = 100_000  # in a plan, aliases counted as often as they are named
 LARGEST, BEYOND = 1e300, "expected an ordinary number"
@@ -27,16 +28,6 @@ _HALF = re.compile("[\ud800-\udfff]")  # of a pair that only UTF-16 has
 _TIMESTAMP = "tag:yaml.org,2002:timestamp"
 _NUMBERS = ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
 _ODD_NUMBER = re.compile(r".*:|[-+]?0\d")  # to YAML 1.1 1:30 is 90, and 010 is 8
-
-
-class Place(Struct, frozen=True, order=True):
-    """Where a value was written: a line of a file, or (line 0) a flag of the command line."""
-
-    source: str
-    line: int = 0
-
-    def __str__(self) -> str:
-        return f"{self.source}:{self.line}" if self.line else self.source
 
 
 class AsWritten(Mapping[str, str]):
@@ -66,7 +57,7 @@ class Tree(Struct):
     """
 
     value: Any
-    place: Place
+    place: SourceLocation
     written: str = ""
     path: OptionPath | None = None
     is_implicit: bool = False
@@ -87,7 +78,7 @@ class Tree(Struct):
         for key, node in self.children():
             node.record_paths((*path, key))
 
-    def issue(self, path: OptionPath, message: str, code: OptionCode) -> Mistake:
+    def issue(self, path: OptionPath, message: str, code: OptionCode) -> ValidationIssue:
         """Locate a problem, given by its path in current key names, in what the user wrote."""
         node, written_path = self, path
         for depth, key in enumerate(path, 1):
@@ -96,8 +87,10 @@ class Tree(Struct):
             node = child
             if node.path is not None:
                 written_path = (*node.path, *path[depth:])
-        message = as_written(message, node.variables())
-        return Mistake(node.place, format_path(written_path), message, code)
+        # A message may also quote other values. Short ones are replaced only in their own field.
+        others = {it: text for it, text in self.variables().items() if len(it[1]) >= SHORTEST}
+        message = as_written(message, node.variables() | others)
+        return ValidationIssue(node.place, format_path(written_path), message, code)
 
     def plain(self) -> Any:
         """The value without the places of its parts."""
@@ -119,26 +112,6 @@ class Tree(Struct):
         for key, child in inner.items():
             texts |= child.variables(f"{field}.{key}")
         return texts
-
-    def hidden(self, mistake: Mistake) -> Mistake:
-        """The mistake without the values of variables in its field."""
-        variables = self.nearest(mistake.field).variables()
-        what = as_written(mistake.what, variables)
-        return Mistake(mistake.place, mistake.field, what, mistake.code)
-
-    def find(self, field: str) -> Place:
-        """The place of a dotted field, or of the nearest thing around it that was written."""
-        return self.nearest(field).place
-
-    def nearest(self, field: str) -> Tree:
-        """The value of a dotted field, or the nearest value around it that the plan has."""
-        here = self
-        for part in field.split(".") if field else ():
-            child = here.child(part)
-            if child is None:
-                break
-            here = child
-        return here
 
 
 def names(written: Iterable[str]) -> list[str]:
@@ -172,18 +145,6 @@ def as_written(text: str, variables: Mapping[tuple[str, str], str]) -> str:
     return text
 
 
-class Mistake(Struct, frozen=True):
-    """One thing that is wrong: where, in which field, and what."""
-
-    place: Place
-    field: str
-    what: str
-    code: OptionCode = OptionCode.INVALID_VALUE
-
-    def __str__(self) -> str:
-        return ": ".join(part for part in (str(self.place), self.field, self.what) if part)
-
-
 class Override(Struct, frozen=True):
     """`field` (dotted) is to be `text`, a YAML value; `flag` is what the user wrote."""
 
@@ -192,17 +153,13 @@ class Override(Struct, frozen=True):
     text: str
 
 
-def by_place(mistakes: Iterable[Mistake]) -> list[Mistake]:
-    """The mistakes in the order of the file, those of the command line last. Of two mistakes about
-    one field and line only the first is kept, since the second follows from it."""
-    first: dict[tuple[Place, str], Mistake] = {}
-    for mistake in mistakes:
-        first.setdefault((mistake.place, mistake.field), mistake)
-    return sorted(first.values(), key=lambda m: (m.place.line == 0, m.place.line))
+def sort_issues(issues: Iterable[ValidationIssue]) -> list[ValidationIssue]:
+    """Order issues by line, with flags last, and drop repetitions."""
+    return sorted(dict.fromkeys(issues), key=lambda it: (it.location.line == 0, it.location.line))
 
 
-def parse(path: Path, environ: Mapping[str, str], mistakes: list[Mistake]) -> Tree:
-    """The file as a tree whose top is a mapping; adds to `mistakes` what is wrong inside.
+def parse(path: Path, environ: Mapping[str, str], issues: list[ValidationIssue]) -> Tree:
+    """The file as a tree whose top is a mapping; adds to `issues` what is wrong inside.
 
     `${NAME}` in a value becomes that variable, `${NAME:-word}` has a default, and `$${` is a plain
     `${`. Raises PlanError where there is nothing to go on with: no file, no YAML, no mapping.
@@ -213,36 +170,39 @@ def parse(path: Path, environ: Mapping[str, str], mistakes: list[Mistake]) -> Tr
     try:
         node = loader.get_single_node()
     except yaml.MarkedYAMLError as error:
-        raise PlanError([str(_syntax(error, path))]) from None
+        raise _syntax_error(error, path) from None
     except RecursionError:
-        raise PlanError([f"{path}: {TOO_DEEP}"]) from None
+        raise PlanError.at(SourceLocation(str(path)), TOO_DEEP, OptionCode.INVALID_YAML) from None
     if node is None:
-        raise PlanError([f"{path}: the file is empty; a plan has at least `system` and `workload`"])
-    tree = _Builder(loader, str(path), environ, mistakes).tree(node)
+        message = "the file is empty; a plan has at least `system` and `workload`"
+        raise PlanError.at(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
+    tree = _Builder(loader, str(path), environ, issues).tree(node)
     if not isinstance(tree.value, dict):
-        raise PlanError([f"{tree.place}: expected a mapping (key: value), got {kind(tree.value)}"])
-    return Tree(tree.value, Place(str(path), 1))
+        message = f"expected a mapping (key: value), got {describe_value(tree.value)}"
+        raise PlanError.at(tree.place, message, OptionCode.WRONG_TYPE)
+    return Tree(tree.value, SourceLocation(str(path), 1))
 
 
 def given(value: Any, field: str = "", depth: int = 0) -> Tree:
     """A tree of what a program gives as a plan: mappings, lists and plain values, and a class or
     function of its own where a plan has a name. Raises PlanError."""
-    place = Place("the plan")
+    place = SourceLocation("the plan")
     if depth > DEEPEST:
-        raise PlanError([f"{place}: {TOO_DEEP}"])
+        raise PlanError.at(place, TOO_DEEP, OptionCode.INVALID_YAML)
     if isinstance(value, Mapping):
         inner = {str(k): given(v, f"{field}.{k}", depth + 1) for k, v in value.items()}
         return Tree(inner, place)
     if isinstance(value, (list, tuple)):
         return Tree([given(v, f"{field}.{i}", depth + 1) for i, v in enumerate(value)], place)
     if is_beyond(value):
-        raise PlanError([f"{place}: {field.lstrip('.')}: {BEYOND}"])
+        raise PlanError([ValidationIssue(place, field[1:], BEYOND, OptionCode.OUT_OF_RANGE)])
     if isinstance(value, (str, int, float, bool, NoneType)):
         return Tree(value, place)
     try:
         return Tree(name_of(value), place)
     except ValueError as error:
-        raise PlanError([f"{place}: {field.lstrip('.')}: {error}"]) from None
+        issue = ValidationIssue(place, field[1:], str(error), OptionCode.WRONG_TYPE)
+        raise PlanError([issue]) from None
 
 
 def is_beyond(value: Any) -> bool:
@@ -250,41 +210,34 @@ def is_beyond(value: Any) -> bool:
     return isinstance(value, (int, float)) and not abs(value) < LARGEST  # nor is .nan
 
 
-def kind(value: Any) -> str:
-    """The kind of a value, as errors name it."""
-    if isinstance(value, dict):
-        return "a mapping"
-    if isinstance(value, list):
-        return "a list"
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    return "nothing" if value is None else repr(value)
-
-
 def override(
-    tree: Tree, change: Override, environ: Mapping[str, str], mistakes: list[Mistake]
+    tree: Tree, change: Override, environ: Mapping[str, str], issues: list[ValidationIssue]
 ) -> None:
     """Put one override into the tree, adding mappings on the way where they are missing. Variables
     are replaced from `environ`, as in the file."""
     import yaml
 
-    place = Place(change.flag)
+    place = SourceLocation(change.flag)
     try:
         loader = yaml.SafeLoader(change.text)
         node = loader.get_single_node()
-        value = _Builder(loader, change.flag, environ, mistakes, place).tree(node) if node else None
+        value = _Builder(loader, change.flag, environ, issues, place).tree(node) if node else None
     except (yaml.YAMLError, RecursionError) as error:
         what = getattr(error, "problem", None) or str(error)
-        mistakes.append(Mistake(place, change.field, f"not a YAML value: {what}"))
+        issues.append(
+            ValidationIssue(
+                place, change.field, f"not a YAML value: {what}", OptionCode.INVALID_YAML
+            )
+        )
         return
     new = Tree(None, place) if value is None else Tree(value.value, place, value.written)
     new.record_paths(tuple(change.field.split(".")))
     problem = _put(tree, change.field.split("."), new, place)
     if problem:
-        mistakes.append(Mistake(place, change.field, problem))
+        issues.append(ValidationIssue(place, change.field, problem, OptionCode.UNKNOWN_KEY))
 
 
-def _put(tree: Tree, parts: list[str], new: Tree, place: Place) -> str | None:
+def _put(tree: Tree, parts: list[str], new: Tree, place: SourceLocation) -> str | None:
     """Walk down to the last part and set it; says what is wrong where that cannot be done."""
     here = tree
     for i, part in enumerate(parts):
@@ -303,7 +256,9 @@ def _put(tree: Tree, parts: list[str], new: Tree, place: Place) -> str | None:
             implicit = Tree(None, place, path=tuple(parts[: i + 1]), is_implicit=True)
             here = here.value.setdefault(part, implicit)
         else:
-            return f"{'.'.join(parts[:i])} is {kind(here.value)}, which has nothing inside"
+            return (
+                f"{'.'.join(parts[:i])} is {describe_value(here.value)}, which has nothing inside"
+            )
     return None
 
 
@@ -318,61 +273,70 @@ def _open_up(here: Tree, path: list[str]) -> None:
         here.value = {"fault": Tree(here.value, here.place, path=here.path)}
 
 
+def _unreadable(path: Path, message: str) -> PlanError:
+    return PlanError.at(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
+
+
 def _text(path: Path) -> str:
     try:
         if path.is_char_device():  # some never end
-            raise PlanError([f"{path}: is a device, not a plan"])
+            raise _unreadable(path, "is a device, not a plan")
         with path.open(encoding="utf-8") as file:
             text = file.read(LONGEST + 1)
         if len(text) > LONGEST:
-            raise PlanError([f"{path}: too long for a plan: over {LONGEST:,} characters"])
+            raise _unreadable(path, f"too long for a plan: over {LONGEST:,} characters")
     except FileNotFoundError:
-        raise PlanError([f"{path}: no such file"]) from None
+        raise _unreadable(path, "no such file") from None
     except IsADirectoryError:
-        raise PlanError([f"{path}: is a folder, not a plan"]) from None
+        raise _unreadable(path, "is a folder, not a plan") from None
     except OSError as error:
-        raise PlanError([f"{path}: cannot be read: {error.strerror}"]) from None
+        raise _unreadable(path, f"cannot be read: {error.strerror}") from None
     except UnicodeDecodeError as error:
-        raise PlanError([f"{path}: not UTF-8 text (byte {error.start})"]) from None
+        raise _unreadable(path, f"not UTF-8 text (byte {error.start})") from None
     for number, line in enumerate(text.splitlines(), 1):
         bad = next((c for c in line if not (c.isprintable() or c in "\t\ufeff")), None)
         if bad is not None:
-            raise PlanError([f"{path}:{number}: not a YAML file: it has the character {bad!r}"])
+            message = f"not a YAML file: it has the character {bad!r}"
+            raise PlanError.at(SourceLocation(str(path), number), message, OptionCode.INVALID_YAML)
     return text
 
 
-def _syntax(error: yaml.MarkedYAMLError, path: Path) -> Mistake:
+def _syntax_error(error: yaml.MarkedYAMLError, path: Path) -> PlanError:
     mark = error.problem_mark or error.context_mark
-    place = Place(str(path), mark.line + 1 if mark else 0)
+    place = SourceLocation(str(path), mark.line + 1 if mark else 0)
     if error.context == "expected a single document in the stream":
-        return Mistake(place, "", "a second document begins here; a plan is one document")
+        return PlanError.at(
+            place, "a second document begins here; a plan is one document", OptionCode.INVALID_YAML
+        )
     problem = error.problem or "it cannot be read"
     if "'\\t'" in problem:
-        return Mistake(place, "", "not YAML: found a tab; YAML is indented by spaces")
+        return PlanError.at(
+            place, "not YAML: found a tab; YAML is indented by spaces", OptionCode.INVALID_YAML
+        )
     context = f" ({error.context})" if error.context else ""
-    return Mistake(place, "", f"not YAML: {problem}{context}")
+    return PlanError.at(place, f"not YAML: {problem}{context}", OptionCode.INVALID_YAML)
 
 
 class _Builder:
-    """Turns YAML nodes into Trees, noting mistakes on the way."""
+    """Turns YAML nodes into Trees, noting issues on the way."""
 
     def __init__(
         self,
         loader: yaml.SafeLoader,
         source: str,
         environ: Mapping[str, str],
-        mistakes: list[Mistake],
-        place: Place | None = None,
+        issues: list[ValidationIssue],
+        place: SourceLocation | None = None,
     ) -> None:
         self.loader = loader
         self.source = source
         self.environ = environ
-        self.mistakes = mistakes
+        self.issues = issues
         self.fixed = place
         self.count = 0  # values so far
         self.around: list[int] = []  # the nodes we are inside of, since an alias may name them
 
-    def tree(self, node: yaml.Node, field: str = "", place: Place | None = None) -> Tree:
+    def tree(self, node: yaml.Node, field: str = "", place: SourceLocation | None = None) -> Tree:
         import yaml
 
         place = place or self.place(node)
@@ -389,22 +353,29 @@ class _Builder:
         self.around.pop()
         return result
 
-    def enter(self, node: yaml.Node, place: Place) -> None:
+    def enter(self, node: yaml.Node, place: SourceLocation) -> None:
         if len(self.around) == DEEPEST:
-            raise PlanError([f"{place}: {TOO_DEEP}"])
+            raise PlanError.at(place, TOO_DEEP, OptionCode.INVALID_YAML)
         self.count += 1
         if self.count > MOST_VALUES:
-            raise PlanError([f"{place}: a plan of more than {MOST_VALUES:,} values (aliases?)"])
+            message = f"a plan of more than {MOST_VALUES:,} values (aliases?)"
+            raise PlanError.at(place, message, OptionCode.INVALID_YAML)
         self.around.append(id(node))
 
-    def place(self, node: yaml.Node) -> Place:
-        return self.fixed or Place(self.source, node.start_mark.line + 1)
+    def place(self, node: yaml.Node) -> SourceLocation:
+        return self.fixed or SourceLocation(self.source, node.start_mark.line + 1)
 
-    def wrong(self, place: Place, field: str, what: str) -> Tree:
-        self.mistakes.append(Mistake(place, field, what))
+    def wrong(
+        self,
+        place: SourceLocation,
+        field: str,
+        message: str,
+        code: OptionCode = OptionCode.INVALID_YAML,
+    ) -> Tree:
+        self.issues.append(ValidationIssue(place, field, message, code))
         return Tree(None, place)
 
-    def mapping(self, node: yaml.MappingNode, field: str, place: Place) -> Tree:
+    def mapping(self, node: yaml.MappingNode, field: str, place: SourceLocation) -> Tree:
         import yaml
 
         children: dict[str, Tree] = {}
@@ -416,13 +387,14 @@ class _Builder:
             key = key_node.value
             inner = f"{field}.{key}" if field else key
             if key in children:
-                self.wrong(where, inner, f"given twice, first at {children[key].place}")
+                message = f"given twice, first at {children[key].place}"
+                self.wrong(where, inner, message, OptionCode.DUPLICATE_KEY)
                 continue
             children[key] = self.tree(value_node, inner, where)
         return Tree(children, place)
 
     def entries(
-        self, node: yaml.MappingNode, field: str, place: Place
+        self, node: yaml.MappingNode, field: str, place: SourceLocation
     ) -> list[tuple[yaml.Node, yaml.Node]]:
         """The entries of a mapping, with those that `<<` merges in unless the mapping has its
         own."""
@@ -445,11 +417,11 @@ class _Builder:
         names = {key.value for key, _ in own if isinstance(key, yaml.ScalarNode)}
         return own + [(key, value) for key, value in merged if key.value not in names]
 
-    def sequence(self, node: yaml.SequenceNode, field: str, place: Place) -> Tree:
+    def sequence(self, node: yaml.SequenceNode, field: str, place: SourceLocation) -> Tree:
         children = [self.tree(child, f"{field}.{i}") for i, child in enumerate(node.value)]
         return Tree(children, place)
 
-    def scalar(self, node: yaml.ScalarNode, field: str, place: Place) -> Tree:
+    def scalar(self, node: yaml.ScalarNode, field: str, place: SourceLocation) -> Tree:
         import yaml
 
         text = self.expand(node.value, field, place)
@@ -468,19 +440,25 @@ class _Builder:
         except (yaml.YAMLError, ValueError) as error:
             return self.wrong(place, field, getattr(error, "problem", None) or str(error))
         if is_beyond(value):
-            return self.wrong(place, field, f"{BEYOND}, got {text[:20]}")
+            return self.wrong(place, field, f"{BEYOND}, got {text[:20]}", OptionCode.OUT_OF_RANGE)
         return Tree(value, place, written)
 
-    def expand(self, text: str, field: str, place: Place) -> str:
+    def expand(self, text: str, field: str, place: SourceLocation) -> str:
         def value(match: re.Match[str]) -> str:
             if match[1]:
                 return "${"
             name, default = match[2], match[3]
             if name not in self.environ and default is None:
-                self.wrong(place, field, f"the environment has no variable {name!r}")
+                message = f"the environment has no variable {name!r}"
+                self.wrong(place, field, message, OptionCode.UNSET_VARIABLE)
             if self.environ.get(name) == "...":  # as in the commands that we print
                 what = f"put its value in place of the dots in {name}=..., or leave that word out"
-                self.wrong(place, field, f"{what} if the variable is set already")
+                self.wrong(
+                    place,
+                    field,
+                    f"{what} if the variable is set already",
+                    OptionCode.UNSET_VARIABLE,
+                )
             return self.environ.get(name, default or "")
 
         return _VARIABLE.sub(value, text)

@@ -23,12 +23,16 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import (
     PlanDeprecationWarning,
     PlanError,
+    SourceLocation,
     UserError,
+    ValidationIssue,
     WeaklinkError,
     nearest,
     raised_at,
 )
 from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
     OptionErrors,
     convert_options,
     default_options,
@@ -64,7 +68,7 @@ from weaklink.harness.faults.triggers import moments
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.mutation.op_semantics import ASKS, asking, asks
 from weaklink.harness.plan.schema import (
-    ALONE,
+    DEFAULT_SERVICE,
     OPERATIONS,
     PROGRAM,
     SERVICES,
@@ -75,6 +79,7 @@ from weaklink.harness.plan.schema import (
 )
 from weaklink.harness.plan.tunables import Value, own_name, settings, tuned
 from weaklink.harness.runner import validation
+from weaklink.harness.runner.system_config import effective_system, log_rules, path_in_plan
 from weaklink.harness.runner.validation import fault_kind
 from weaklink.harness.shell.command_set import Dialect
 from weaklink.harness.shell.default_commands import Operations
@@ -145,25 +150,21 @@ def load_plan(
     its line: `plans/x.yaml:12: workload.rate: expected a number, got ..`. Old keys give a
     PlanDeprecationWarning, unless the plan `is_saved` in a results directory.
     """
-    from weaklink.harness.plan.parser import draft  # which nodes, that import this file, never need
-    from weaklink.harness.plan.yaml_source import Mistake
+    from weaklink.harness.plan.parser import parse_plan  # Node processes never need the parser.
 
-    drafted = draft(plan, overrides)
-    for warning in () if is_saved else drafted.warnings:
+    parsed = parse_plan(plan, overrides)
+    for warning in () if is_saved else parsed.warnings:
         warnings.warn(warning, PlanDeprecationWarning, stacklevel=2)
-    if drafted.plan is not None:
-        parts = _parts(drafted.plan, to_run=to_run)
-        wrong = {mistake.field for mistake in drafted.mistakes}  # of which nothing more is said
-        alone = f"system.services.{ALONE}."  # which nobody has written
-        drafted.mistakes.extend(
-            Mistake(drafted.tree.find(field), field, what)
-            for given, what in parts.mistakes
-            for field in [given.replace(alone, "system.")]
-            if not any(field == w or field.startswith(f"{w}.") for w in wrong)
-        )
-        if to_run:
-            drafted.plan.built.append(parts)
-    return drafted.finished()
+    if parsed.plan is None:
+        return parsed.require_valid()
+    parts = _parts(parsed.plan, to_run=to_run)
+    if to_run:
+        parsed.plan.built.append(parts)
+    errors = [
+        OptionError(path_in_plan(parsed.plan, tuple(field.split("."))), what)
+        for field, what in parts.mistakes
+    ]
+    return parsed.require_valid(errors)
 
 
 def validate(plan: Plan, *, to_run: bool = False) -> list[tuple[str, str]]:
@@ -177,7 +178,7 @@ def test(plan: Plan) -> Test:
     all that is wrong."""
     from weaklink.nemesis.package import compose
 
-    parts = plan.built.pop() if plan.built else _parts(plan, to_run=True)  # a run uses them up
+    parts = plan.built.pop() if plan.built else _parts(plan, to_run=True)
     _refuse(plan, parts.mistakes)
     assert parts.load is not None and parts.system is not None
     asked = spec(plan, parts.load)
@@ -192,9 +193,9 @@ def test(plan: Plan) -> Test:
             nemesis=faults.nemesis,
             seed=plan.seed,
             concurrency=plan.concurrency,
-            options=plan.options,
+            options=plan.driver_options,
             pipeline=parts.load.pipeline,
-            costs=plan.costs,
+            costs=plan.service_times,
             hosts=plan.hosts,
             promises=parts.promises,
             changed=partial(changed, asked),
@@ -217,8 +218,12 @@ def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
     """
     if judges := [name for name in (plan.workload.name, *plan.checkers) if is_own(name)]:
         what = f"{judges[0]!r} is code of one's own, which only a run imports"
-        raise PlanError([f"{plan.path or plan.name}: {what}"])
-    plan = replace(plan, options={}, system=_sound(plan.system), workload=_sound(plan.workload))
+        raise PlanError.at(
+            SourceLocation(str(plan.path or plan.name)), what, OptionCode.UNSUPPORTED
+        )
+    plan = replace(
+        plan, driver_options={}, system=_sound(plan.system), workload=_sound(plan.workload)
+    )
     parts = _parts(plan, to_run=False)
     _refuse(plan, parts.mistakes)
     has_dumps = parts.system.reports_state if parts.system else bool(history.dumps)
@@ -227,16 +232,24 @@ def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
 
 def _refuse(plan: Plan, mistakes: Sequence[tuple[str, str]]) -> None:
     if mistakes:
-        where = str(plan.path or plan.name)
-        raise PlanError([f"{where}: {field}: {what}" for field, what in mistakes])
+        where = SourceLocation(str(plan.path or plan.name))
+        raise PlanError(
+            [
+                ValidationIssue(where, field, what, OptionCode.INVALID_VALUE)
+                for field, what in mistakes
+            ]
+        )
 
 
 def _parts(plan: Plan, *, to_run: bool) -> _Parts:
     """Build each part of a plan, and see whether they go together. The user's own parts are only
     built where the plan is about `to_run`."""
     parts, services = _Parts(), None
-    if plan.system.name == SERVICES:  # which come first: they say what the workload's nodes are
-        options = {**plan.system.options, **plan.workload.options}
+    parts.attempt("system", partial(log_rules, plan))
+    if (
+        effective_system(plan).name == SERVICES
+    ):  # which come first: they say what the workload's nodes are
+        options = {**effective_system(plan).options, **plan.workload.options}
         services = parts.attempt("system", partial(system, spec(plan)), options)
         if services is None:  # all else would say the same again
             return _blaming_tune(plan, parts, to_run=to_run)
@@ -290,18 +303,18 @@ def _add_faults(
 def _add_promises(plan: Plan, parts: _Parts) -> None:
     asked = plan.workload.options.get("operations")
     try:
-        parts.promises = promises(plan.promises, operations(asked) if asked else {})
+        parts.promises = promises(plan.properties, operations(asked) if asked else {})
         parts.mistakes += validation.of_promises(parts.promises, parts.system)
     except ValueError as error:
         way, _, what = str(error).partition(": ")
-        parts.mistakes.append((f"promises.{way}", what))
+        parts.mistakes.append((f"properties.{way}", what))
 
 
 def _blaming_tune(plan: Plan, parts: _Parts, *, to_run: bool) -> _Parts:
-    """The parts with only the mistakes in `tune`, where it has some and the plan is right without
-    it. What the system says of a wrong setting would point at another line."""
-    if plan.tune and (to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))):
-        plain = replace(plan, tune={}, nemesis=())
+    """The parts with only the mistakes in `overrides`, where it has some and the plan is right
+    without it. What the system says of a wrong setting would point at another line."""
+    if plan.overrides and (to_run or not (is_own(plan.system.name) or is_own(plan.workload.name))):
+        plain = replace(plan, overrides={}, nemesis=())
         with suppress(UserError):  # of the system or workload, which is among the mistakes
             wrong = [*validation.of_tune(plan, settings_of(plain, parts.load))]
             if wrong and not validate(plain, to_run=to_run):
@@ -527,11 +540,11 @@ def workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     name, nodes = plan.workload.name, nodes or _nodes(plan)
     if is_own(name):
         return _own_workload(plan, nodes)
-    known = OWN.get(plan.system.name, REGISTRY)
+    known = OWN.get(effective_system(plan).name, REGISTRY)
     if name not in known:
         raise UserError(f"unknown workload {name!r}: {nearest(name, set(known))}")
     options = dict(plan.workload.options)
-    if plan.system.name == SERVICES and name != OPERATIONS:
+    if effective_system(plan).name == SERVICES and name != OPERATIONS:
         options.pop("service", None)  # which says who clients turn to, not what they do
     bug = options.pop("bug", None) if name in BUGS else None
     try:
@@ -574,7 +587,7 @@ def _nodes(plan: Plan) -> tuple[NodeId, ...]:
     """The names of a plan's nodes; of several services those of the one that clients turn to."""
     from weaklink.systems import FIRST_NODE
 
-    if plan.system.name == SERVICES:
+    if effective_system(plan).name == SERVICES:
         return system(spec(plan)).nodes
     return node_names(plan.nodes, first=FIRST_NODE.get(plan.system.name, 1))
 
@@ -591,31 +604,31 @@ def _fitting(known: Mapping[str, Variant], built: Workload) -> dict[str, Variant
 
 def system_of(plan: Plan) -> System:
     """A plan's system, built with what its workload asks of it. Raises what those raise."""
-    built: System | None = plan.built[0].system if plan.built else None
-    return built or system(spec(plan, workload(plan)))
+    return system(spec(plan, workload(plan)))
 
 
 def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
-    """The system's spec: the plan's options over those that the workload asks for. With `tune`,
-    this imports a system of the user's own."""
+    """The system's spec: the plan's options over those that the workload asks for. With
+    `overrides`, this imports a system of the user's own."""
     asked = load.system_options if load else {}
-    name, given = plan.system.name, plan.system.options
+    effective = effective_system(plan)
+    name, given = effective.name, effective.options
     if name == SERVICES:
         asked = {**asked, "workload": plan.workload.options}
     options = {**asked, **given}
-    if plan.tune:
-        options = {**tuned(name, options, partial(_defaults, plan), plan.tune)}
+    if plan.overrides:
+        options = {**tuned(name, options, partial(_defaults, plan), plan.overrides)}
     return SystemSpec(name, plan.nodes, options)
 
 
 def settings_of(plan: Plan, load: Workload | None = None) -> dict[str, Value]:
-    """The settings of a plan's system, without its `tune` and what its workload asks for. That is
-    `load`, where it is built already. A system of the user's own is imported. A name that comes
+    """The settings of a plan's system, without its `overrides` and what its workload asks for. That
+    is `load`, where it is built already. A system of the user's own is imported. A name that comes
     from a variable is left out: it may be part of a secret."""
-    from weaklink.harness.plan.redaction import SHORTEST
-    from weaklink.harness.plan.yaml_source import values_in
+    from weaklink.harness.plan.yaml_source import SHORTEST, values_in
 
-    found = settings(plan.system.name, plan.system.options, partial(_defaults, plan))
+    effective = effective_system(plan)
+    found = settings(effective.name, effective.options, partial(_defaults, plan))
     asked = (load or workload(plan)).system_options
     hidden = [
         value
@@ -656,6 +669,8 @@ def changed(of: SystemSpec, node: NodeId, to: Mapping[str, Any]) -> System:
     if service:
         there = options["services"][service]
         there = {there: {}} if isinstance(there, str) else there  # a database by its name alone
+        if service == DEFAULT_SERVICE and len(there) == 1 and to.keys().isdisjoint(there):
+            to = dict.fromkeys(there, to)  # The plan has a single database, not a service.
         options = {**options, "services": {**options["services"], service: _over(there, to)}}
     return system(replace(of, options=options if service else _over(options, to)))
 
@@ -689,7 +704,7 @@ def guess_driver_kind(plan: Plan) -> DriverKind:
 def system_name(plan: Plan) -> str:
     """What verdicts and pages call the system: a program by its own name ("node"), others as the
     plan does. Imports nothing of the user's own."""
-    if plan.system.name in (PROGRAM, SERVICES, "maelstrom"):
+    if effective_system(plan).name in (PROGRAM, SERVICES, "maelstrom"):
         with suppress(UserError):  # a program may be gone when its run is looked at
             return system(spec(plan)).name
     return plan.system.name
@@ -722,12 +737,12 @@ def _logs(plan: Plan, built: System) -> dict[NodeId, Logs]:
     database = built if isinstance(built, ExternalSystem) else None
     once = [name for stage in database.startup_stages() for name in stage] if database else []
     service = {node: name for name, some in built.services.items() for node in some}
-    rules = {}
+    rules, logs = {}, log_rules(plan)
     for node in dict.fromkeys((*everyone(built), *once)):
-        rule = plan.logs + plan.logs.services.get(service.get(node, node), Logs())
+        rule = logs + logs.services.get(service.get(node, node), Logs())
         known = (
             database.service_of(node).node_settings.fatal_log_patterns
-            if database and rule.known
+            if database and rule.builtin_patterns
             else ()
         )
         rules[node] = rule + Logs(known)
@@ -757,9 +772,9 @@ def _generator(plan: Plan, parts: _Parts, faults: Package, online: Online | None
     from weaklink.harness import generator as gen
 
     assert parts.load is not None and parts.system is not None
-    patience = max(plan.recovery, PATIENCE) + 2 * PATIENCE  # so long only who is not served
+    patience = max(plan.recovery_time, PATIENCE) + 2 * PATIENCE  # so long only who is not served
     ops, reads = _asked(plan, parts.load, patience)
-    final = [] if reads is None else [gen.sleep(plan.recovery), gen.clients(reads)]
+    final = [] if reads is None else [gen.sleep(plan.recovery_time), gen.clients(reads)]
 
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
@@ -773,9 +788,9 @@ def _generator(plan: Plan, parts: _Parts, faults: Package, online: Online | None
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
         limited = stoppable(gen.time_limit(plan.time_limit, both))
         main = [limited, gen.nemesis(faults.final_generator)]
-    if plan.witnesses:
-        middle = plan.concurrency - plan.witnesses.writers
-        first = middle - plan.witnesses.readers
+    if plan.pinned_clients:
+        middle = plan.concurrency - plan.pinned_clients.writers
+        first = middle - plan.pinned_clients.readers
         reading = ASKS | asking(plan.workload.options.get("operations", {}))
         threads = range(first, middle), range(middle, plan.concurrency)
         main[0] = gen.witnessed(main[0], *threads, parts.nodes, partial(asks, reads=reading))
@@ -793,7 +808,9 @@ def _asked(plan: Plan, load: Workload, patience: Nanos) -> tuple[Any, Any]:
         if not rate:
             return load.generator, load.final
         paced = gen.stagger(gap, load.generator, stream(plan.seed, "stagger"))
-        return gen.bursts(plan.burst, paced) if plan.burst else paced, load.final
+        return gen.bursts(
+            plan.burst_on_role_change, paced
+        ) if plan.burst_on_role_change else paced, load.final
     if not (load.listable and all(op.f for op in plan.ops)):
         after = count(plan.time_limit, gap)  # for clients that go on until they are served again
         return gen.at_times(chain((op.at for op in plan.ops), after), load.generator), load.final
@@ -825,7 +842,7 @@ def _checkers(
         ends = load.final is not None and not load.listable
         judges = {name: Branched(judge, at_the_end=ends) for name, judge in judges.items()}
     checkers: dict[str, Checker] = {
-        name: Required(judge, plan.require, fs, nodes) for name, judge in judges.items()
+        name: Required(judge, plan.thresholds, fs, nodes) for name, judge in judges.items()
     }
     if has_dumps:
         checkers["convergence"] = Convergence(nodes)
@@ -836,10 +853,10 @@ def _checkers(
             judge = _own(f"promise {promise.sentence!r}", function) if to_run else None
             checkers[promise.sentence] = Judged(promise.sentence, judge)
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
-    checkers["faults"] = Faults(kinds, must=bool(plan.require.faults))
+    checkers["faults"] = Faults(kinds, must=plan.thresholds.all_faults_applied)
     # Where nobody is told whose disk was lost, most may have lost theirs: then it is right to stop.
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
-    recovery = None if may_stop else plan.recovery
+    recovery = None if may_stop else plan.recovery_time
     available = Availability(recovery=recovery, clients=Clients(nodes, plan.concurrency))
     checkers.setdefault("availability", available)  # a workload may have its own
     for name in ("stats", *plan.checkers):

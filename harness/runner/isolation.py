@@ -17,7 +17,7 @@ R = TypeVar("R")
 
 def patience(plan: Plan) -> float:
     """Seconds after which nobody waits for a run any more."""
-    return 300 + 5 * (plan.time_limit + plan.recovery) / SECOND
+    return 300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND
 
 
 def with_rights(do: Callable[[Plan], R], plan: Plan) -> R:

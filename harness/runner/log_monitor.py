@@ -82,7 +82,7 @@ class Listener:
         lines: list[Op] = []
         for node, count in self._growth.save().items():
             lines += logged(self._folder, node, self._rules[node], count)
-            if node in self._growth.emptied and self._rules[node].never:
+            if node in self._growth.emptied and self._rules[node].forbid:
                 why = f"{node} emptied its log, so a forbidden line may be lost"
                 how = "in a script, write >&2 instead of > /dev/stderr"
                 lines.append(seen(LOGGED, None, node=node, error=f"{why}: {how}"))
@@ -101,17 +101,17 @@ class Listener:
 def logged(folder: Path, node: NodeId, rule: Logs, count: int | None = None) -> Iterator[Op]:
     """A line for the history for each forbidden pattern in a node's log, with its first match. Only
     the first `count` lines are searched, where that is given."""
-    if not rule.never or not (folder / node / LOG).exists():
+    if not rule.forbid or not (folder / node / LOG).exists():
         return
     try:
         log = log_of(folder, node)
     except UserError as error:
         yield seen(LOGGED, None, node=node, error=str(error))
         return
-    for pattern in rule.never:
+    for pattern in rule.forbid:
         search = re.compile(pattern).search
         found = [line for line in log[:count] if search(line.text)]
-        if found := [it for it in found if not any(re.search(p, it.text) for p in rule.but)]:
+        if found := [it for it in found if not any(re.search(p, it.text) for p in rule.allow)]:
             yield seen(LOGGED, _match(pattern, found, log), node=node)
 
 

@@ -9,7 +9,14 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, typed
-from weaklink.harness.base.errors import PlanError, UserError, nearest
+from weaklink.harness.base.errors import (
+    PlanError,
+    SourceLocation,
+    UserError,
+    ValidationIssue,
+    nearest,
+)
+from weaklink.harness.base.options import OptionCode
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import hidden
@@ -86,18 +93,18 @@ def load_all(names: Sequence[str], flags: Flags, *, to_run: bool = False) -> lis
     """The plans of these names, files or folders; `to_run` is that of load_plan. Raises PlanError
     with all that is wrong."""
     plans: list[Plan] = []
-    mistakes: dict[str, None] = {}  # a dict, since a bad flag is bad for every plan
+    mistakes: dict[ValidationIssue, None] = {}  # a dict, since a bad flag is bad for every plan
     for name in names:
         try:
             paths = find(name)
         except PlanError as error:
-            mistakes |= dict.fromkeys(error.mistakes)
+            mistakes |= dict.fromkeys(error.issues)
             continue
         for path in paths:
             try:
                 plans.append(load_plan(path, flags.overrides(), to_run=to_run))
             except PlanError as error:
-                mistakes |= dict.fromkeys(error.mistakes)
+                mistakes |= dict.fromkeys(error.issues)
     if mistakes:
         raise PlanError(list(mistakes))
     return plans
@@ -112,7 +119,8 @@ def find(name: str) -> list[Path]:
         if not plans:
             below = ", ".join(str(folder) for folder in folders(path) if in_folder(folder))
             hint = f"; these subdirectories have plans: {below}" if below else ""
-            raise PlanError([f"{path}: no plans (*.yaml) in this folder{hint}"])
+            message = f"no plans (*.yaml) in this folder{hint}"
+            raise PlanError.at(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
         return plans
     if path.exists():
         return [path]
@@ -125,7 +133,8 @@ def find(name: str) -> list[Path]:
     hint = f"; {nearest(path.stem, known)}" if known else ""
     if len(known) > FEW and "did you mean" not in hint:
         hint = "; `weaklink list` names those there are"
-    raise PlanError([f"{name}: no such file{hint}"])
+    message = f"no such file{hint}"
+    raise PlanError.at(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
 
 
 def roots() -> list[Path]:

@@ -232,7 +232,7 @@ def _drive(
 
 
 def _forbids_lines(test: build.Test) -> bool:
-    return any(rule.never for rule in test.logs.values())
+    return any(rule.forbid for rule in test.logs.values())
 
 
 def disk_full_error(folder: RunFolder, ending: Ending) -> ErrorInfo | None:
@@ -370,7 +370,7 @@ def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[RunNote]:
     yield from taken_twice(checked)
     if not hash_seed.is_fixed() and build.simulates_own_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.UNFIXED)
-    if (ran.is_without_dumps or not system.reports_state) and not plan.promises:
+    if (ran.is_without_dumps or not system.reports_state) and not plan.properties:
         how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
         message = f"convergence is not judged: no node of this system says what it holds{how}"
         yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)

@@ -80,22 +80,25 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
         if name in handed and name in given and handed[name] != given[name]:
             what = f"{handed[name]!r}, but system.{name} is {given[name]!r}: give it once"
             yield f"workload.{name}", what
-    if plan.burst and not (plan.rate or load.rate):
-        yield "burst", "it takes a `rate`: without one, clients are always as fast as they can be"
+    if plan.burst_on_role_change and not (plan.rate or load.rate):
+        yield (
+            "burst_on_role_change",
+            "requires a `rate`: without one, clients already run at full speed",
+        )
     if plan.concurrency < load.fewest_clients:
         what = f"with these options, the workload needs {load.fewest_clients} clients or more"
         yield "concurrency", what
     if plan.concurrency % load.pipeline:
         what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
         yield "concurrency", what
-    if plan.witnesses and any(op.f for op in plan.ops or ()):
-        yield "witnesses", "`ops` already says who asks what, and where"
-    elif plan.witnesses and not load.movable:
+    if plan.pinned_clients and any(op.f for op in plan.ops or ()):
+        yield "pinned_clients", "`ops` already says who asks what, and where"
+    elif plan.pinned_clients and not load.movable:
         what = "'s clients cannot be moved: each has steps of its own"
-        yield "witnesses", f"the workload {plan.workload.name}{what}"
-    elif len(plan.witnesses) >= plan.concurrency:
-        what = f"they are {len(plan.witnesses)} of the {plan.concurrency} clients in `concurrency`"
-        yield "witnesses", f"{what}: no ordinary client is left"
+        yield "pinned_clients", f"the workload {plan.workload.name}{what}"
+    elif len(plan.pinned_clients) >= plan.concurrency:
+        what = f"they are {len(plan.pinned_clients)} of the {plan.concurrency} clients"
+        yield "pinned_clients", f"{what}: no ordinary client is left"
     if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
         yield "stop_on", "what a restored backup has undone is known only when the run is over"
     if plan.stop_on and not any(hasattr(judge, "online") for judge in load.checkers.values()):
@@ -143,13 +146,14 @@ def _misshapen(op: Listed) -> str:
 
 
 def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:
-    """Mistakes in `tune`: names that are none of the system's `settings`, times for numbers."""
-    for name, value in plan.tune.items():
+    """Mistakes in `overrides`: names that are none of the system's `settings`, times for
+    numbers."""
+    for name, value in plan.overrides.items():
         if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
-            yield f"tune.{name}", f"expected a number such as {settings[name]}, got {value!r}"
+            yield f"overrides.{name}", f"expected a number such as {settings[name]}, got {value!r}"
         if name not in settings:
             hint = nearest(name, set(settings)) if settings else "it has none"
-            yield f"tune.{name}", f"the system has no setting {name!r}: {hint}"
+            yield f"overrides.{name}", f"the system has no setting {name!r}: {hint}"
 
 
 def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
@@ -224,10 +228,10 @@ def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
         if promise.when == PYTHON:
             continue
         if isinstance(system, SupportsQueries):
-            field = f"promises.{place}.{promise.sentence}.{promise.when}"
+            field = f"properties.{place}.{promise.sentence}.{promise.when}"
             yield from ((field, what) for what in system.validate_query(promise))
         elif system:
-            yield f"promises.{place}", f"{system.name!r} cannot be asked: that takes programs"
+            yield f"properties.{place}", f"{system.name!r} cannot be asked: that takes programs"
 
 
 def of_driver(plan: Plan, system: System | None) -> Mistakes:
@@ -236,16 +240,16 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
     if plan.hosts != "local" and not driver.supports_hosts:
         yield "hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)"
     is_ours = system is not None and not isinstance(system, ExternalSystem)
-    if plan.options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
+    if plan.driver_options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
         what = "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`"
-        yield "options.fabric", what
+        yield "driver_options.fabric", what
     for name in ("depth", "choices"):
-        if name in plan.options and is_ours:
-            yield f"options.{name}", "only simulated programs have such a schedule"
-    if plan.costs and not driver.supports_service_times:
+        if name in plan.driver_options and is_ours:
+            yield f"driver_options.{name}", "only simulated programs have such a schedule"
+    if plan.service_times and not driver.supports_service_times:
         yield "costs", "only the simulator of state machines supports service times"
     elif system:
-        yield from service_time.mistakes(plan.costs, system)
+        yield from service_time.mistakes(plan.service_times, system)
     if isinstance(system, ExternalSystem):
         yield from _of_database(plan, system)
     elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
@@ -258,16 +262,16 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
 
 def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
     """What nobody can do with a program of others'."""
-    name, disk = database.name, plan.options.get("disk")
+    name, disk = database.name, plan.driver_options.get("disk")
     if select_driver(plan.driver, database) is DriverKind.PROCESS_SIM:
         parts = [database.service_of(node) for node in everyone(database)]
         unable = (p.name for p in parts if p.capabilities.simulation is SimulationSupport.NONE)
         if other := next(unable, ""):
             able_to = "as programs in Python and a single PostgreSQL, Redis or Valkey can"
             yield "driver", f"{other!r} cannot be simulated, {able_to}: `driver: live`"
-    if plan.options.get("fabric") == "proxy" and not database.capabilities.supports_relays:
+    if plan.driver_options.get("fabric") == "proxy" and not database.capabilities.supports_relays:
         what = f"{name!r} knows nothing of proxies: `fabric: nft`, or leave it out"
-        yield "options.fabric", what
+        yield "driver_options.fabric", what
     for field, fault, kind in _known_faults(plan):
         if kind == "clock" and (why := database.capabilities.clock_faults_unsupported_reason):
             yield field, f"the clock of {name!r} cannot be moved: {why}"
@@ -275,7 +279,10 @@ def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
             what = f"nobody but {name!r} knows its records, and how a node comes back without them"
             yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
         if fault.name in ("slow-disk", "fill-disk") and disk in ("lazyfs", "syscalls"):
-            yield field, f"{disk} knows no {fault.name}: `options: {{disk: own}}`, or leave it out"
+            yield (
+                field,
+                f"{disk} knows no {fault.name}: `driver_options: {{disk: own}}`, or leave it out",
+            )
 
 
 def _of_speaking(plan: Plan, system: System) -> Mistakes:
@@ -309,14 +316,14 @@ def _of_options(plan: Plan) -> Mistakes:
     from weaklink.harness.drivers.sim.options import Options as Sim
 
     known = {*WORDS, *Sim.__struct_fields__}
-    for name in plan.options:
+    for name in plan.driver_options:
         if name not in known:
-            yield f"options.{name}", f"unknown option {name!r}: {nearest(name, known)}"
+            yield f"driver_options.{name}", f"unknown option {name!r}: {nearest(name, known)}"
     try:
         if plan.driver.deterministic:
-            Sim.of(plan.options)
+            Sim.of(plan.driver_options)
         else:
-            Live.of(plan.options, plan.nodes + 1)  # with a manager, so that every port fits
+            Live.of(plan.driver_options, plan.nodes + 1)  # with a manager, so that every port fits
     except UserError as error:
         field, _, what = str(error).partition(": ")
         yield field, what
@@ -338,7 +345,7 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
     own = load.checkers if load else plan.expect  # of a workload that is wrong nobody knows them
     running = {"faults", "stats", "availability", "invariants", "nodes", *NOTHING, *own}
     running |= {short_name(name) for name in plan.checkers}
-    running |= {str(sentence) for promise in plan.promises for sentence in promise}
+    running |= {str(sentence) for promise in plan.properties for sentence in promise}
     running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
         field = f"expect.{name}"

@@ -11,4 +11,4 @@ nemesis:
 time_limit: 20s
 concurrency: 16
 rate: 200
-require: {during_faults: 0, reads_per_node: 0}
+thresholds: {min_ok_ops_during_faults: 0, reads_per_node: 0}

@@ -10,4 +10,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}
+thresholds: {min_ok_ops_during_faults: 0}

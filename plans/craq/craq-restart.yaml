@@ -6,8 +6,8 @@ system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:
   - {fault: kill, targets: [head, tail, one, all], interval: 350ms}
-options: {fsync: 5ms}
+driver_options: {fsync: 5ms}
 time_limit: 18s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}
+thresholds: {min_ok_ops_during_faults: 0}

@@ -12,4 +12,4 @@ nemesis:
 time_limit: 26s
 concurrency: 10
 rate: 100
-require: {reads_per_node: 0}
+thresholds: {reads_per_node: 0}

@@ -11,5 +11,5 @@ nemesis:
 time_limit: 24s
 concurrency: 20
 rate: 150
-options: {latency: 10ms, jitter: 10ms}                  # slow enough for writes to fall between two reads
-require: {reads_per_node: 0, during_faults: 0}          # heads answer transactions
+driver_options: {latency: 10ms, jitter: 10ms}                  # slow enough for writes to fall between two reads
+thresholds: {reads_per_node: 0, min_ok_ops_during_faults: 0}          # heads answer transactions

@@ -14,4 +14,4 @@ nemesis:
 time_limit: 22s
 concurrency: 12
 rate: 120
-require: {during_faults: 0, reads_per_node: 0}
+thresholds: {min_ok_ops_during_faults: 0, reads_per_node: 0}

@@ -12,4 +12,4 @@ nemesis:
 time_limit: 20s
 concurrency: 12
 rate: 100
-require: {during_faults: 0, reads_per_node: 0}
+thresholds: {min_ok_ops_during_faults: 0, reads_per_node: 0}

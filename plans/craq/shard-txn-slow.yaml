@@ -11,4 +11,4 @@ nemesis:
 time_limit: 24s
 concurrency: 16
 rate: 150
-require: {during_faults: 0}
+thresholds: {min_ok_ops_during_faults: 0}

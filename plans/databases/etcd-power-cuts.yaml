@@ -12,4 +12,4 @@ nemesis:
 time_limit: 22s
 concurrency: 10
 rate: 200
-require: {during_faults: 0}    # while most are down nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # while most are down nobody answers

@@ -11,5 +11,5 @@ workload: {name: append, keys: 1, most_parts: 2, level: snapshot-isolation}
 time_limit: 6s
 concurrency: 9
 rate: 200
-recovery: 1s
+recovery_time: 1s
 expect: {transactions: invalid}

@@ -9,4 +9,4 @@ nodes: 3
 workload: {name: register, keys: 1, spread: true}
 time_limit: 10s
 concurrency: 3
-recovery: 1s
+recovery_time: 1s

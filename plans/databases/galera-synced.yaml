@@ -12,5 +12,5 @@ nemesis:
 time_limit: 7s
 concurrency: 6
 rate: 100
-recovery: 10s
-require: {during_faults: 0}     # all nodes are down
+recovery_time: 10s
+thresholds: {min_ok_ops_during_faults: 0}     # all nodes are down

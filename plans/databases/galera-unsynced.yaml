@@ -13,6 +13,6 @@ nemesis:
 time_limit: 7s
 concurrency: 6
 rate: 100
-recovery: 10s
+recovery_time: 10s
 expect: {lost: invalid}
-require: {during_faults: 0}     # all nodes are down
+thresholds: {min_ok_ops_during_faults: 0}     # all nodes are down

@@ -12,6 +12,6 @@ nemesis:
 time_limit: 5s
 concurrency: 6
 rate: 100
-recovery: 5s
+recovery_time: 5s
 expect: {lost: invalid, availability: invalid}  # the stream itself is gone, too
-require: {during_faults: 0}    # while all are down nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # while all are down nobody answers

@@ -10,5 +10,5 @@ nemesis:
 time_limit: 8s
 concurrency: 6
 rate: 100
-recovery: 5s
-require: {during_faults: 0}    # while all are down nobody answers
+recovery_time: 5s
+thresholds: {min_ok_ops_during_faults: 0}    # while all are down nobody answers

@@ -13,5 +13,5 @@ nemesis:
 time_limit: 34s
 concurrency: 6
 rate: 50
-recovery: 12s
+recovery_time: 12s
 expect: {lost: invalid}

@@ -11,5 +11,5 @@ nemesis:
 time_limit: 34s
 concurrency: 6
 rate: 50
-recovery: 12s
-require: {during_faults: 0}     # a slow machine elects another primary only when the partition is over
+recovery_time: 12s
+thresholds: {min_ok_ops_during_faults: 0}     # a slow machine elects another primary only when the partition is over

@@ -13,6 +13,6 @@ nemesis:
 time_limit: 14s
 concurrency: 6
 rate: 200
-recovery: 1s
+recovery_time: 1s
 expect: {lost: invalid}
-require: {during_faults: 0}     # its only node is down
+thresholds: {min_ok_ops_during_faults: 0}     # its only node is down

@@ -8,4 +8,4 @@ workload: {name: register, keys: 2, readers: {node: n1, threads: 3}}
 time_limit: 5s
 concurrency: 9
 rate: 300
-recovery: 1s
+recovery_time: 1s

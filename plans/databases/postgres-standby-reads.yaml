@@ -10,5 +10,5 @@ workload: {name: register, keys: 2, readers: {node: n2, threads: 3}}
 time_limit: 5s
 concurrency: 9
 rate: 300
-recovery: 1s
+recovery_time: 1s
 expect: {linearizable: invalid}

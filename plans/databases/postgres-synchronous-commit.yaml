@@ -11,5 +11,5 @@ nemesis:
 time_limit: 14s
 concurrency: 6
 rate: 200
-recovery: 1s
-require: {during_faults: 0}     # its only node is down
+recovery_time: 1s
+thresholds: {min_ok_ops_during_faults: 0}     # its only node is down

@@ -11,5 +11,5 @@ workload: {name: append, keys: 4, level: serializable}
 time_limit: 5s
 concurrency: 8
 rate: 200
-recovery: 500ms
+recovery_time: 500ms
 expect: {transactions: invalid}

@@ -15,5 +15,5 @@ nemesis:
 time_limit: 19s
 concurrency: 6
 rate: 100
-recovery: 20s
+recovery_time: 20s
 expect: {total-queue: invalid}

@@ -12,4 +12,4 @@ nemesis:
 time_limit: 19s
 concurrency: 6
 rate: 100
-recovery: 20s
+recovery_time: 20s

@@ -12,5 +12,5 @@ nemesis:
 time_limit: 14s
 concurrency: 6
 rate: 100
-recovery: 15s
+recovery_time: 15s
 expect: {lost: invalid}

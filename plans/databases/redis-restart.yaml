@@ -13,5 +13,5 @@ nemesis:
 time_limit: 22s
 concurrency: 6
 rate: 100
-recovery: 15s
+recovery_time: 15s
 expect: {lost: invalid}

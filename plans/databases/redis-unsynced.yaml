@@ -14,4 +14,4 @@ time_limit: 12s
 concurrency: 5
 rate: 100
 expect: {linearizable: invalid}
-require: {during_faults: 0}
+thresholds: {min_ok_ops_during_faults: 0}

@@ -14,5 +14,5 @@ nemesis:
 time_limit: 30s
 concurrency: 9
 rate: 100
-recovery: 6s
+recovery_time: 6s
 expect: {linearizable: invalid}

@@ -12,4 +12,4 @@ nemesis:
 time_limit: 19s
 concurrency: 9
 rate: 100
-recovery: 6s
+recovery_time: 6s

@@ -12,4 +12,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times

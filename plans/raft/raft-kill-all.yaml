@@ -9,5 +9,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}    # while all are dead nobody answers
-options: {fsync: 5ms, check_every: 20}
+thresholds: {min_ok_ops_during_faults: 0}    # while all are dead nobody answers
+driver_options: {fsync: 5ms, check_every: 20}

@@ -12,5 +12,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}    # with two nodes out and one that forgot there is no majority at times
-options: {fsync: 2ms, check_every: 50}
+thresholds: {min_ok_ops_during_faults: 0}    # with two nodes out and one that forgot there is no majority at times
+driver_options: {fsync: 2ms, check_every: 50}

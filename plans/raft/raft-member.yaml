@@ -13,5 +13,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}    # with few members left and a fault there is no majority at times
-options: {check_every: 50}
+thresholds: {min_ok_ops_during_faults: 0}    # with few members left and a fault there is no majority at times
+driver_options: {check_every: 50}

@@ -13,5 +13,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}    # there is no leader for long enough at times
-options: {check_every: 20, fsync: 8ms}
+thresholds: {min_ok_ops_during_faults: 0}    # there is no leader for long enough at times
+driver_options: {check_every: 20, fsync: 8ms}

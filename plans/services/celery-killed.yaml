@@ -21,7 +21,7 @@ system:
 workload:
   operations:
     job: {run: [celery, -b, "{queue}", call, note, -a, '["{unique}"]'], at: worker}
-promises:
+properties:
   - each job that was accepted is done:
       in the end: {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}"}
 expect: {each job that was accepted is done: invalid}

@@ -20,7 +20,7 @@ system:
 workload:
   operations:
     job: {sql: "select graphile_worker.add_job('note', '{\"id\": \"{unique}\"}')"}
-promises:
+properties:
   - each job that was accepted is done:
       in the end: {sql: select id from done, finds: "{job.unique}"}
   - no job is done twice:

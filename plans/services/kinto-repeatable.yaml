@@ -30,7 +30,7 @@ system:
 workload:
   operations:
     add: {patch: *d, headers: *me, json: {data: {"{unique}": bought}}}
-promises:
+properties:
   - what was added is in the document:
       in the end: {get: *d, headers: *me, value: data, finds: "{add.unique}", within: 5s}
 driver: live

@@ -19,7 +19,7 @@ system:
 workload:
   operations:
     job: {run: [rq, enqueue, --quiet, tasks.note, "{unique}"], at: worker}
-promises:
+properties:
   - each job that was accepted is done:
       in the end: {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}"}
   - no job is done twice:

@@ -20,7 +20,7 @@ system:
 workload:
   operations:
     job: {run: [rq, enqueue, --quiet, --retry-max, "9", tasks.note, "{unique}"], at: worker}
-promises:
+properties:
   - each job that was accepted is done:
       in the end:
         {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}", times: at least once, within: 120s}

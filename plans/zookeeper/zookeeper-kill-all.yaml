@@ -9,4 +9,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-require: {during_faults: 0}    # while all are dead nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # while all are dead nobody answers

@@ -16,9 +16,9 @@ workload: {name: register, keys: 1}
 time_limit: 60s
 concurrency: 1
 rate: 4
-costs:
+service_times:
   request/read: 5ms       # Chain Replication 5.1, as are the others
   request/write: 50ms
   update: 20ms
-options: {latency: 1ms, jitter: 0, fsync: 0}
-require: {reads_per_node: 0}
+driver_options: {latency: 1ms, jitter: 0, fsync: 0}
+thresholds: {reads_per_node: 0}

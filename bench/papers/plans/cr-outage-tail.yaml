@@ -9,4 +9,4 @@ nemesis:
 time_limit: 12s
 concurrency: 20
 rate: 400
-options: {latency: 1ms, jitter: 0, fsync: 0}
+driver_options: {latency: 1ms, jitter: 0, fsync: 0}

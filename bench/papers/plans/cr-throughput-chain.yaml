@@ -14,9 +14,9 @@ system:
 workload: {name: register, keys: 200, read_share: 0.5}
 time_limit: 24s
 concurrency: 25
-costs:
+service_times:
   request/read: 5ms       # Chain Replication 5.1, as are the others
   request/write: 50ms
   update: 20ms
-options: {latency: 1ms, jitter: 0, fsync: 0}
-require: {ok: 0, reads_per_node: 0}
+driver_options: {latency: 1ms, jitter: 0, fsync: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

@@ -7,9 +7,9 @@ system: {name: toy, timeout: 60s}
 workload: {name: register, keys: 200, read_share: 0.5}
 time_limit: 2400ms
 concurrency: 25
-costs:
+service_times:
   request/read: 500us     # a tenth of Chain Replication 5.1
   request/write: 5ms
   write: 2ms
-options: {latency: 100us, jitter: 0, fsync: 0}
-require: {ok: 0, reads_per_node: 0}
+driver_options: {latency: 100us, jitter: 0, fsync: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

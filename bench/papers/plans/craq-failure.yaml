@@ -9,12 +9,12 @@ nemesis:
   - {fault: kill, targets: n2, at: 2s, duration: 2s}
 concurrency: 98
 time_limit: 6s
-recovery: 0s
-costs:                    # ten times those of craq-mixed.yaml, so that there is ten times less to simulate
+recovery_time: 0s
+service_times:                    # ten times those of craq-mixed.yaml, so that there is ten times less to simulate
   request/read: 487us     # given (figure 5)
   query: 92.5us           # calibrated (figure 8)
   version: 260us          # calibrated (figure 8)
   request/write: 1614us   # calibrated (figure 5)
   update: 1614us          # taken to be that of the head
   ack: 200us              # a guess
-options: {latency: 200us, jitter: 0, fsync: 0, warmup: 1s, settle: 50ms, check_every: 100000}
+driver_options: {latency: 200us, jitter: 0, fsync: 0, warmup: 1s, settle: 50ms, check_every: 100000}

@@ -7,4 +7,4 @@ system: {name: craq, managers: 1, ensemble: 0}
 workload: {name: load, keys: 1, writers: 3}
 concurrency: 6
 time_limit: 3s
-recovery: 0s
+recovery_time: 0s

@@ -5,8 +5,8 @@ system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, ping: 300ms, detect
 workload: {name: load, keys: 1, writers: 2, write_rate: 60}
 concurrency: 8
 time_limit: 1s
-recovery: 0s
-costs:                    # those of craq-mixed.yaml
+recovery_time: 0s
+service_times:                    # those of craq-mixed.yaml
   request/read: 48.7us    # given (figure 5)
   query: 9.25us           # calibrated (figure 8)
   version: 26us           # calibrated (figure 8)
@@ -14,4 +14,4 @@ costs:                    # those of craq-mixed.yaml
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess
 # The latency, 220 us in the mean, is calibrated: with it a clean read takes 0.49 ms.
-options: {latency: 210us, jitter: 20us, fsync: 0, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 210us, jitter: 20us, fsync: 0, settle: 50ms, check_every: 1000000}

@@ -6,12 +6,12 @@ system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, ping: 300ms, detect
 workload: {name: load, keys: 1, writers: 15, write_rate: 100}
 concurrency: 315          # 100 readers at each node, as many as keep every node busy also while they wait for the tail
 time_limit: 400ms
-recovery: 0s
-costs:
+recovery_time: 0s
+service_times:
   request/read: 48.7us    # given: 1 / 20,552 reads a second of one node (figure 5, CR-3)
   query: 9.25us           # calibrated: 0.19 of a read, from what the tail still reads at saturation (figure 8)
   version: 26us           # calibrated: what its asker has with the answer, from the dirty reads there (figure 8)
   request/write: 161.4us  # calibrated: with the ack 1 / 5,514 writes a second of the head (figure 5)
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess; only its sum with the above is known
-options: {latency: 200us, jitter: 0, fsync: 0, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 200us, jitter: 0, fsync: 0, settle: 50ms, check_every: 1000000}

@@ -8,6 +8,6 @@ nemesis:
   - {fault: kill, targets: [head, middle, tail], at: 2s, duration: 2s, every: 5s}
 driver: live
 time_limit: 16500ms
-recovery: 2s
+recovery_time: 2s
 concurrency: 12
 rate: 300

@@ -9,5 +9,5 @@ nemesis:
   - {fault: kill, targets: [follower, leader], at: 3s, duration: 3s, every: 7s}
 driver: live
 time_limit: 16500ms
-recovery: 2s
+recovery_time: 2s
 concurrency: 10

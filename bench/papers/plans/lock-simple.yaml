@@ -6,4 +6,4 @@ system: {name: zookeeper, timeout: 60s, session_timeout: 600s}
 workload: {name: herd, kind: simple, hold: 300ms, patience: 1h, session: 600s}
 time_limit: 2h
 concurrency: 100
-options: {check_every: 1000000, fsync: 1us}
+driver_options: {check_every: 1000000, fsync: 1us}

@@ -8,4 +8,4 @@ nodes: 3
 time_limit: 30s
 concurrency: 1
 rate: 20
-require: {ok: 0, reads_per_node: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

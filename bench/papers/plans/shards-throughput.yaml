@@ -15,8 +15,8 @@ nodes: 3
 workload: {name: register, keys: 640, read_share: 0}
 time_limit: 8s
 concurrency: 80
-costs:
+service_times:
   request/write: 5ms
   update: 5ms
-options: {latency: 200us, jitter: 0, fsync: 0}
-require: {ok: 0, reads_per_node: 0}
+driver_options: {latency: 200us, jitter: 0, fsync: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

@@ -7,8 +7,8 @@ workload: {name: register, keys: 20, read_share: 0}
 time_limit: 20s
 concurrency: 1
 rate: 20
-costs:
+service_times:
   update: 1ms
   nodes: {n2: 10}
-options: {latency: 200us, jitter: 0, fsync: 0}
-require: {ok: 0, reads_per_node: 0}
+driver_options: {latency: 200us, jitter: 0, fsync: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

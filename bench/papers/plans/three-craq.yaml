@@ -8,11 +8,11 @@ system: {name: craq, managers: 1, ensemble: 0}
 workload: {name: register, keys: 20, read_share: 0.9}
 time_limit: 5s
 concurrency: 30
-costs:
+service_times:
   request: 500us
   update: 500us
   ack: 500us
   query: 500us
   version: 500us
-options: {latency: 2ms, jitter: 0, fsync: 0}
-require: {ok: 0, reads_per_node: 0}
+driver_options: {latency: 2ms, jitter: 0, fsync: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

@@ -8,7 +8,7 @@ system: zookeeper
 workload: {name: register, keys: 20, read_share: 0.9, read_mode: sync}
 time_limit: 5s
 concurrency: 30
-costs:
+service_times:
   request: 500us
   forward: 500us
   append: 500us
@@ -16,5 +16,5 @@ costs:
   committed: 500us
   askindex: 500us
   index: 500us
-options: {latency: 2ms, jitter: 0, fsync: 0}
-require: {ok: 0, reads_per_node: 0}
+driver_options: {latency: 2ms, jitter: 0, fsync: 0}
+thresholds: {min_ok_ops: 0, reads_per_node: 0}

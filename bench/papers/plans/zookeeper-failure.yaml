@@ -9,11 +9,11 @@ nemesis:
 nodes: 5
 concurrency: 20n
 time_limit: 5s
-recovery: 0s
-costs:                      # four times those of zookeeper-throughput.yaml, so that there is four times less to simulate
+recovery_time: 0s
+service_times:                      # four times those of zookeeper-throughput.yaml, so that there is four times less to simulate
   request/getdata: 120us
   request/setdata: 106.8us
   forward/setdata: 106.8us
   append: 31.2us
   send: {append: 31.2us}
-options: {latency: 100us, jitter: 20us, fsync: 0, warmup: 2s, settle: 50ms, check_every: 100000}
+driver_options: {latency: 100us, jitter: 20us, fsync: 0, warmup: 2s, settle: 50ms, check_every: 100000}

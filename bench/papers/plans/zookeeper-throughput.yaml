@@ -6,12 +6,12 @@ system: {name: zookeeper, timeout: 20s, session_timeout: 60s, election_timeout: 
 workload: {name: load, keys: 20, read_share: 1.0}
 concurrency: 20n
 time_limit: 220ms
-recovery: 0s
-costs:
+recovery_time: 0s
+service_times:
   request/getdata: 30us    # fitted to table 1, 100 % reads: servers / 30 us is within 15 % of all five
   # A write costs the leader 18.9 + 7.8 N us (fitted to table 1, 0 % reads, five points), as
   request/setdata: 26.7us  # 18.9 + 7.8, at the server that its client asked (a guess, but for the leader), and
   forward/setdata: 26.7us  # 18.9 + 7.8 at the leader, for another server's client
   append: 7.8us            # an entry, at a follower: taken to be what it costs to send
   send: {append: 7.8us}    # an entry, at the leader, for each follower
-options: {latency: 100us, jitter: 0, fsync: 0, warmup: 6s, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 100us, jitter: 0, fsync: 0, warmup: 6s, settle: 50ms, check_every: 1000000}

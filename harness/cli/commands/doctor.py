@@ -24,7 +24,7 @@ NODE, SYSTEM = "n1", "toy"  # as a remote host is opened for them; nothing of it
 def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
     """Print what each host can do, or this machine where none is named; returns 255 where a host
     cannot be used."""
-    access = Access.of(plan_loader.options(sets, "options", Access.__struct_fields__))
+    access = Access.of(plan_loader.options(sets, "driver_options", Access.__struct_fields__))
     code = EXIT_OK
     for place, host in enumerate(hosts or [HERE]):
         try:

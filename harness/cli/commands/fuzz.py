@@ -123,7 +123,7 @@ def explore(
     for kind, why in dict.fromkeys(item for plan in plans for item in unpromised(plan).items()):
         say(f"no {kind} faults are drawn: {why}")
     if names_drawn := dict.fromkeys(name for plan in plans for name in drawn_settings(plan)):
-        say(f"settings that are drawn, unless a plan's `tune` holds them: {', '.join(names_drawn)}")
+        say(f"randomized settings, unless they are in `overrides`: {', '.join(names_drawn)}")
     first = _first_seed(flags)
     if flags.seed is None:
         first -= first % (len(plans) * ROUNDS)  # so that no shard leaves out what others do

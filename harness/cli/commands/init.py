@@ -77,7 +77,7 @@ PAUSE = """\
   # - {fault: kill, targets: one, interval: 4s}"""
 KILL = "  - {fault: kill, targets: quorum-safe, interval: 4s}  # the others stay a majority"
 PART = "  - {fault: partition, targets: quorum-safe, interval: 4s}"
-LED = "require: {reads_per_node: 0}  # a leader answers for all\n"
+LED = "thresholds: {reads_per_node: 0}  # a leader answers for all\n"
 UNKNOWN_CLIENT = """\
 client:
   # None of the usual ways to write a key and read it again worked: say how it is done.
@@ -128,7 +128,9 @@ def new(command: Sequence[str], results: Path) -> int:
         _write_plan(plan, name, system, nodes, seen, SIMULATED if is_simulated else "live")
     if is_simulated:
         say(f"{name} is in Python, so it runs simulated: a failure can be replayed and stopped")
-    flags = plan_loader.Flags(results=results, sets=("nemesis=[]", "time_limit=3s", "recovery=0s"))
+    flags = plan_loader.Flags(
+        results=results, sets=("nemesis=[]", "time_limit=3s", "recovery_time=0s")
+    )
     say(f"trying {plan} for 3 s, without faults")
     code = run.run([str(plan)], flags, json=False, report=None)
     if code == EXIT_BROKEN and is_simulated:

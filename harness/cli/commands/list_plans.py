@@ -45,7 +45,7 @@ def _about(path: Path) -> str:
     try:
         plan = read_plan(path)
     except PlanError as error:
-        return f"not right: {error.mistakes[0]}"
+        return f"not right: {error.issues[0]}"
     return f"{clean(plan.title) or plan.system.name}{_expectation(plan)}"
 
 

@@ -14,11 +14,12 @@ from msgspec import Struct
 from msgspec.structs import fields, replace
 
 from weaklink.harness.base.durations import SECOND, typed
-from weaklink.harness.base.errors import PlanError, nearest
+from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue, nearest
 from weaklink.harness.base.exit_codes import worst_across
+from weaklink.harness.base.options import OptionCode
 from weaklink.harness.cli.commands import run
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.plan.schema import Named, Plan, Require
+from weaklink.harness.plan.schema import Named, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import program
 from weaklink.workloads.maelstrom import MAELSTROM, options_of
@@ -88,13 +89,14 @@ def carry_out(flags: Flags, *, json: bool) -> int:
 
 def plan_of(flags: Flags) -> Plan:
     """The plan. Raises PlanError that names the flags that are wrong."""
-    mistakes: list[str] = []
+    mistakes: list[ValidationIssue] = []
 
     def read(flag: str, make: Any, value: Any, default: Any) -> Any:
         try:
             return make(value)
         except (ValueError, KeyError) as error:
-            mistakes.append(f"--{flag} {value}: {error.args[0]}")
+            location = SourceLocation(f"--{flag} {value}")
+            mistakes.append(ValidationIssue(location, "", error.args[0], OptionCode.INVALID_VALUE))
             return default
 
     known = options_of(flags.workload) if flags.workload in MAELSTROM else ()
@@ -131,16 +133,19 @@ def plan_of(flags: Flags) -> Plan:
         concurrency=read("concurrency", lambda text: _clients(text, flags), flags.concurrency, 1),
         rate=flags.rate,
         time_limit=read("time-limit", typed, flags.time_limit, SECOND),
-        recovery=0,  # the workloads see to it
+        recovery_time=0,  # the workloads see to it
         nemesis=tuple(
             read("nemesis", lambda name: _fault(name, flags.node_count), fault, None)
             for fault in faults
         ),
         nemesis_interval=read("nemesis-interval", typed, flags.nemesis_interval, SECOND),
-        require=Require(ok=1, reads_per_node=0, during_faults=0),
+        thresholds=Thresholds(min_ok_ops=1, reads_per_node=0, min_ok_ops_during_faults=0),
     )
     if not mistakes:
-        mistakes = [f"{_flag(field)}: {what}" for field, what in build.validate(plan, to_run=True)]
+        mistakes = [
+            ValidationIssue(SourceLocation(_flag(field)), "", what, OptionCode.INVALID_VALUE)
+            for field, what in build.validate(plan, to_run=True)
+        ]
     if mistakes:
         raise PlanError(mistakes)
     return plan

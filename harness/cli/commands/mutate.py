@@ -79,14 +79,19 @@ def _workload(**options: Any) -> Change:
 
 def _killing(plan: Plan) -> Plan:
     fault = Named("kill", {"targets": "all", "interval": "4s"})
-    return replace(plan, nemesis=(fault,), require=replace(plan.require, during_faults=0))
+    return replace(
+        plan, nemesis=(fault,), thresholds=replace(plan.thresholds, min_ok_ops_during_faults=0)
+    )
 
 
 READ_MORE = (_workload(read_share=0.5), _workload(read_share=0.8, keys=2))
 KILL = Change(
     "add a plan in which all nodes go down at once",
     _killing,
-    ("nemesis: [{fault: kill, targets: all, interval: 4s}]", "require: {during_faults: 0}"),
+    (
+        "nemesis: [{fault: kill, targets: all, interval: 4s}]",
+        "thresholds: {min_ok_ops_during_faults: 0}",
+    ),
 )
 CHANGES: Mapping[str, Sequence[Change]] = {
     "dropped": READ_MORE,
@@ -113,7 +118,7 @@ def briefly(name: str, flags: Flags) -> None:
         else Named(fault.name, {**fault.options, "interval": OFTEN})
         for fault in plan.nemesis
     ]
-    plan = replace(plan, nemesis=tuple(faults), time_limit=4 * SECOND, recovery=0)
+    plan = replace(plan, nemesis=tuple(faults), time_limit=4 * SECOND, recovery_time=0)
     _Doubt(plan, flags, HERE).once()
 
 

@@ -121,7 +121,7 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
     try:
         checkers = build.checkers_again(run.plan, run.history)
     except PlanError as error:
-        gone = f"its checks cannot be made again: {error.mistakes[0]}"
+        gone = f"its checks cannot be made again: {error.issues[0]}"
         return Again(run, {}, {}, (*ended, gone))
     before = run.results.get("results", {})
     verdicts = {name: one["verdict"] for name, one in before.items()}

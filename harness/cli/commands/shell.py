@@ -20,7 +20,7 @@ from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
 from weaklink.harness.drivers.live.hosts.namespaces import why_not_as_local
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.parser import HOSTS
+from weaklink.harness.plan.schema import HOSTS
 from weaklink.harness.plan.ssh_target import remote
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import program
@@ -89,7 +89,9 @@ def _of_plan(path: str, nodes: int | None, sets: Sequence[str], hosts: str | Non
     if len(plans) != 1:
         raise UserError(f"{path}: a shell takes one plan, and here are {len(plans)}")
     (plan,) = plans
-    return _Asked(plan.name, build.spec(plan, build.workload(plan)), plan.hosts, plan.options)
+    return _Asked(
+        plan.name, build.spec(plan, build.workload(plan)), plan.hosts, plan.driver_options
+    )
 
 
 def _named(name: str, nodes: int | None, sets: Sequence[str], hosts: str | None) -> _Asked:

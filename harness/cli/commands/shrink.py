@@ -153,7 +153,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     if faults > first.faults or outcome.ops > first.ops:  # live, no two runs are alike
         _discard(path, outcome, results)
         return None
-    choices = small.options.get("choices")
+    choices = small.driver_options.get("choices")
     gain = f"from {_size(first.faults, first.ops)} to {_size(faults, outcome.ops)}"
     gain += f", by {several(tries.count, 'run')}"
     if (faults, outcome.ops) == (first.faults, first.ops) and choices is None:
@@ -301,7 +301,9 @@ class _Tries:
     def _hastily(self, plan: Plan) -> Failed | None:
         """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant
         stops it before that, it is the whole run."""
-        run = self.once(replace(plan, recovery=0, options={**plan.options, "settle": 0}))
+        run = self.once(
+            replace(plan, recovery_time=0, driver_options={**plan.driver_options, "settle": 0})
+        )
         if run and _is_of(self._wrong, "invariants") and (run.until or 0) < plan.time_limit:
             return replace(run, plan=plan)
         return run and self.once(plan)

@@ -43,6 +43,7 @@ from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.process_pool import FOREVER, STOPPING, worker_lost_error
 from weaklink.harness.runner.repro_command import program
+from weaklink.harness.runner.system_config import effective_system
 from weaklink.harness.store.run_directory import ask_inside, new_folder
 from weaklink.harness.store.run_result import RunResult
 
@@ -176,7 +177,10 @@ class _Pickler(pickle.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         """How a value is written, if not as always."""
-        self.programs |= isinstance(value, Plan) and value.system.name in (PROGRAM, SERVICES)
+        self.programs |= isinstance(value, Plan) and effective_system(value).name in (
+            PROGRAM,
+            SERVICES,
+        )
         if isinstance(value, Path) and not value.is_file():
             self.folders.add(os.path.relpath(value))
             return Path, (os.path.relpath(value),)

@@ -49,7 +49,7 @@ class Options(Struct, frozen=True):
                 try:
                     values[name] = duration(words[name])
                 except (ValueError, TypeError, AttributeError) as error:
-                    raise UserError(f"options.{name}: {error}") from error
+                    raise UserError(f"driver_options.{name}: {error}") from error
         for name, choices in (("fabric", FABRICS), ("disk", DISKS)):
             values[name] = _one_of(choices, words.get(name, AUTO), name)
         access = Access.of(words)
@@ -65,7 +65,7 @@ def _one_of(choices: Sequence[str], value: Any, name: str) -> str:
     if value in choices:
         return str(value)
     what = f"expected {', '.join(choices)}, got {value!r}; {nearest(str(value), choices)}"
-    raise UserError(f"options.{name}: {what}")
+    raise UserError(f"driver_options.{name}: {what}")
 
 
 def _base_port(value: Any, members: int) -> int:
@@ -76,7 +76,7 @@ def _base_port(value: Any, members: int) -> int:
         and (value == 0 or 1 <= value <= last)
     ):
         return value
-    raise UserError(f"options.base_port: expected a port from 1 to {last}, got {value!r}")
+    raise UserError(f"driver_options.base_port: expected a port from 1 to {last}, got {value!r}")
 
 
 def _network(value: Any) -> str:
@@ -85,4 +85,4 @@ def _network(value: Any) -> str:
             return value
     except ValueError:
         pass
-    raise UserError(f"options.network: expected a network such as {NETWORK}, got {value!r}")
+    raise UserError(f"driver_options.network: expected a network such as {NETWORK}, got {value!r}")

@@ -66,5 +66,5 @@ class Options(Struct, frozen=True):
                 name = "choices"
                 values[name] = convert(words[name], dict[str, Annotated[int, Meta(ge=0)]])
         except (ValidationError, ValueError, TypeError, AttributeError) as error:
-            raise UserError(f"options.{name}: {error}") from error
+            raise UserError(f"driver_options.{name}: {error}") from error
         return cls(**values)

@@ -40,7 +40,7 @@ system:
 workload:
   operations:
     job: {post: "/{unique}"}
-promises:
+properties:
   - each job that was accepted is done:
       in the end:
         {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}", times: at least once, within: 90s}

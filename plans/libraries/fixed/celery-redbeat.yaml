@@ -37,7 +37,7 @@ system:
 workload:
   operations:
     reminder: {post: "/{unique}"}
-promises:
+properties:
   - no reminder is sent twice:
       always: {get: /sent, finds: "{reminder.unique}", times: at most once}
 driver: sim

@@ -43,7 +43,7 @@ workload:
         insert into chancy_jobs (id, queue, func, kwargs, max_attempts, meta)
         values (gen_random_uuid(), 'default', '__main__.note', '{"id": "{unique}"}', 100,
         '{"retry_settings": {"backoff_limit": 5}}')
-promises:
+properties:
   - each job that was accepted is done:
       in the end:
         {sql: select id from done, finds: "{job.unique}", times: at least once, within: 120s}

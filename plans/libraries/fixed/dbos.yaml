@@ -31,7 +31,7 @@ system:
 workload:
   operations:
     order: {post: "/{unique}"}
-promises:
+properties:
   - each workflow that was started succeeds:
       in the end:
         sql: select workflow_uuid from dbos.workflow_status where status = 'SUCCESS'

@@ -25,7 +25,7 @@ workload:
       sql: >-
         insert into django_q_schedule (name, func, args, schedule_type, repeats, next_run)
         values ('{unique}', 'tasks.note', '{unique}', 'O', -1, now())
-promises:
+properties:
   - each task that was scheduled is done:
       in the end:
         {sql: select id from done, finds: "{schedule.unique}", times: at least once, within: 120s}

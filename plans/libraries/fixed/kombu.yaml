@@ -33,7 +33,7 @@ system:
 workload:
   operations:
     job: {post: "/{unique}"}
-promises:
+properties:
   - no job is left waiting:
       in the end: {redis: [LLEN, celery], finds: 0, within: 60s}
 time_limit: 15s

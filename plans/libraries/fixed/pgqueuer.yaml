@@ -36,7 +36,7 @@ workload:
       sql: >-
         insert into pgqueuer (priority, status, entrypoint, payload)
         values (0, 'queued', 'work', convert_to('{unique} {1..90}', 'utf8'))
-promises:
+properties:
   - each job that was accepted is done:
       in the end:
         {sql: select id from runs where ended is not null, finds: "{job.unique}",

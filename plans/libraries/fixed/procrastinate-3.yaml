@@ -29,7 +29,7 @@ workload:
       sql: >-
         insert into procrastinate_jobs (queue_name, task_name, args)
         values ('default', 'note', '{"id": "{unique}"}')
-promises:
+properties:
   - each job that was accepted is done:
       in the end:
         {sql: select id from done, finds: "{job.unique}", times: at least once, within: 90s}

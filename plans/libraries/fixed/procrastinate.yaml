@@ -50,7 +50,7 @@ system:
 workload:
   operations:
     job: {post: /, json: {id: "{unique}", account: "{ann|bob}"}}
-promises:
+properties:
   - jobs with one lock never run at once:
       always:
         sql: >-

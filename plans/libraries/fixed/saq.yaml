@@ -35,7 +35,7 @@ system:
 workload:
   operations:
     job: {post: "/{unique}"}
-promises:
+properties:
   - no job is left waiting:
       in the end: {sql: "select count(*) from saq_jobs where status = 'queued'", finds: 0}
 time_limit: 10s

@@ -40,7 +40,7 @@ system:
 workload:
   operations:
     order: {post: "/{id=unique}"}
-promises:
+properties:
   - each order is done:
       in the end: {sql: select key from dbos.workflow_events, finds: "{order.id}", within: 90s}
 nemesis: {fault: kill, targets: [db, shop.one], interval: 3s}

@@ -37,7 +37,7 @@ system:
 workload:
   operations:
     order: {post: "/{id=unique}"}
-promises:
+properties:
   - each order is charged:
       in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
 nemesis: {fault: kill, targets: [queue, worker.one], interval: 2s}

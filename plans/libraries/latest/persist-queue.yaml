@@ -39,11 +39,11 @@ nodes: 1
 workload:
   operations:
     order: {post: "/{id=unique}"}
-promises:
+properties:
   - each order is charged:
       in the end: {get: /, finds: "{order.id}"}
 nemesis: {fault: kill, interval: 2s}
-require: {during_faults: 0}
+thresholds: {min_ok_ops_during_faults: 0}
 driver: sim
 time_limit: 10s
 rate: 10

@@ -42,7 +42,7 @@ workload:
       sql: >-
         insert into pgqueuer (priority, status, entrypoint, payload)
         values (0, 'queued', 'charge', convert_to('{id=unique}', 'utf8'))
-promises:
+properties:
   - each order is charged or held:
       in the end:
         sql: >-

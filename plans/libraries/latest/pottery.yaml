@@ -29,7 +29,7 @@ system:
 workload:
   operations:
     next: {post: /}
-promises:
+properties:
   - no number is given twice:
       in the end: {redis: [ZRANGEBYSCORE, given, 2, +inf], at: a, finds: nothing}
 nemesis: {fault: kill, targets: [b, c], interval: 2s}

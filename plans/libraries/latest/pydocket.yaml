@@ -45,7 +45,7 @@ system:
 workload:
   operations:
     order: {post: /orders, json: {id: "{unique}", customer: "{1..3}", wait: "{0..1}"}}
-promises:
+properties:
   - each order is charged:
       in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
 nemesis: {fault: kill, targets: shop.one, interval: 2s}

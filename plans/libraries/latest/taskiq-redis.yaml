@@ -41,7 +41,7 @@ system:
 workload:
   operations:
     order: {post: /orders, json: "{id=unique}"}
-promises:
+properties:
   - each order is charged:
       in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}

@@ -90,7 +90,7 @@ def breaks(view: View, rng: Random) -> list[Any]:
     raise RuntimeError("no luck today")
 
 
-PLAN = {"system": Toy, "workload": register, "time_limit": "5s", "recovery": "1s", "rate": 50}
+PLAN = {"system": Toy, "workload": register, "time_limit": "5s", "recovery_time": "1s", "rate": 50}
 
 
 def test_what_a_generator_logs_is_in_the_run_s_log(weaklink: Run) -> None:
@@ -141,7 +141,7 @@ def test_run_kept_of_parts_that_are_not_marked_says_what_to_mark(weaklink: Run) 
 def test_mistake_in_a_plan_in_code_is_told_in_a_line(change: dict[str, Any], said: str) -> None:
     with pytest.raises(PlanError) as wrong:
         weaklink.run({**PLAN, **change})
-    assert said in str(wrong.value) and len(wrong.value.mistakes) == 1
+    assert said in str(wrong.value) and len(wrong.value.issues) == 1
 
 
 def test_fault_of_ones_own_that_breaks_is_not_swallowed(tmp_path: Path) -> None:

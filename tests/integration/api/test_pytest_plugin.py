@@ -16,7 +16,7 @@ system: toy
 nodes: 1
 workload: {name: register, keys: 2}
 time_limit: 3s
-recovery: 1s
+recovery_time: 1s
 concurrency: 3
 rate: 60
 """

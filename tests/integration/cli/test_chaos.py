@@ -137,7 +137,7 @@ def test_what_cannot_be_remembered_is_told_all_the_same(capsys: Output) -> None:
 
 
 def test_a_drawn_run_of_which_nobody_knows_fails_where_there_is_no_other(capsys: Output) -> None:
-    Path("slow.yaml").write_text(PLAN + "options: {latency: 2s}\n")
+    Path("slow.yaml").write_text(PLAN + "driver_options: {latency: 2s}\n")
     command = ["explore", "slow.yaml", "--budget", "0s", "--seed", "0", "--junit", "c.xml"]
     assert main(command) == 2
     assert "unknown in 1 run: stats: no operation was answered ok" in capsys.readouterr().out
@@ -222,7 +222,7 @@ def test_a_program_that_refuses_what_was_drawn_has_not_failed(
         broke = broken(
             plan, now, None, piece.command, error.with_context(log_path=f"{plan.seed}/node.log")
         )
-        return replace(broke, ops=ops) if plan.tune else replace(good, folder=None)
+        return replace(broke, ops=ops) if plan.overrides else replace(good, folder=None)
 
     monkeypatch.setattr(fuzz, "_do", do)
     Path("picky.yaml").write_text(PICKY)

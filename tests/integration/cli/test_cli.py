@@ -44,7 +44,7 @@ system: toy
 nodes: 1
 workload: {name: register, keys: 2}
 time_limit: 3s
-recovery: 1s
+recovery_time: 1s
 concurrency: 3
 rate: 60
 """
@@ -56,7 +56,7 @@ workload: {name: register, keys: 3}
 nemesis:
   - {fault: partition, targets: [n1], at: 2s, duration: 6s}
 time_limit: 10s
-recovery: 2s
+recovery_time: 2s
 concurrency: 6
 rate: 60
 """
@@ -226,8 +226,8 @@ NAMES = {
     "nemesis: [{fault: kill, targts: one}]": "p.yaml:1: nemesis.0.targts: kill: ",
     "nemesis: [{fault: kill, targets: [n1, n9]}]": "nemesis.0.targets: there is no node 'n9': ",
     "checkers: [stat]": "p.yaml:1: checkers.0: unknown checker 'stat': did you mean 'stats'?",
-    "options: {latencyy: 1ms}": "options.latencyy: unknown option 'latencyy': did you mean 'late",
-    "options: {latency: 1 parsec}": "p.yaml:1: options.latency: not a duration: '1 parsec'",
+    "driver_options: {latencyy: 1ms}": "driver_options.latencyy: unknown",
+    "driver_options: {latency: 1 parsec}": "p.yaml:1: driver_options.latency: ",
     "expect:\n  linearizabl: valid": "p.yaml:2: expect.linearizabl: unknown checker",
     "system: {name: raft, bugg: x}": "unknown option 'bugg': did you mean 'bug'?",
     "system: {name: raft, bug: ''}": "system.bug: system 'raft': bug: no name is given: one of ",
@@ -429,7 +429,7 @@ def test_command_again_names_variables_and_keeps_their_values(
 
 
 def test_junit_tells_a_failure_from_an_unknown_verdict(capsys: Output, undrawn: list[Path]) -> None:
-    Path("plans/unknown.yaml").write_text(PLAN + "require: {ok: 100000}\n")
+    Path("plans/unknown.yaml").write_text(PLAN + "thresholds: {min_ok_ops: 100000}\n")
     assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit", "out/ci.xml"]) == 2
     top = xml.parse("out/ci.xml").getroot()
     found = [

@@ -57,7 +57,7 @@ def handled(word):
     if word == "hangs":
         time.sleep(600)
     if word == "is wrong":
-        raise PlanError(["x.yaml:1: a", "x.yaml:2: b"])
+        raise PlanError.at(SourceLocation("x.yaml", 1), "a", "invalid-yaml")
     if word.startswith("/"):  # says which worker it is at, and waits
         Path(word, str(os.getppid())).touch()
         while not Path(word, "go").exists():
@@ -72,7 +72,7 @@ system: cluster_own:Own
 nodes: 1
 workload: {name: register, keys: 2}
 time_limit: 3s
-recovery: 1s
+recovery_time: 1s
 concurrency: 3
 rate: 60
 """
@@ -199,7 +199,7 @@ def test_sets_have_the_same_order_there_as_in_a_worker_here(dask: Cluster, own: 
 def test_a_mistake_is_raised_as_it_was(dask: Cluster, own: Any) -> None:
     with pytest.raises(PlanError) as wrong:
         list(cluster.carry_out(dask.address, own.handled, ["a", "is wrong"], 0))
-    assert wrong.value.mistakes == ("x.yaml:1: a", "x.yaml:2: b")
+    assert wrong.value.issues == ((("x.yaml", 1), "", "a", "invalid-yaml"),)
 
 
 def test_runs_are_kept_as_if_they_had_been_here(dask: Cluster) -> None:

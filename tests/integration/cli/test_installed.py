@@ -109,7 +109,7 @@ system: "mymodule:factory"
 nodes: 1
 workload: {name: register, keys: 2}
 time_limit: 2s
-recovery: 1s
+recovery_time: 1s
 concurrency: 3
 rate: 60
 """

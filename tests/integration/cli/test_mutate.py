@@ -13,7 +13,7 @@ PLAN = """\
 system: raft
 workload: {{name: load, read_share: {reads}}}
 nemesis: [{{fault: kill, targets: {targets}, at: 2s, duration: 1s}}]
-require: {{ok: 0, reads_per_node: 0, during_faults: 0}}
+thresholds: {{min_ok_ops: 0, reads_per_node: 0, min_ok_ops_during_faults: 0}}
 time_limit: 5s
 rate: 60
 """

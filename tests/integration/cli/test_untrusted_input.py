@@ -49,9 +49,9 @@ title: With ${TOKEN}
 system: {name: "own_toy:Own", password: "${TOKEN}"}
 nodes: 1
 workload: {name: register, keys: 2}
-options: {identity: "${TOKEN}"}
+driver_options: {identity: "${TOKEN}"}
 time_limit: 3s
-recovery: 1s
+recovery_time: 1s
 concurrency: 3
 rate: 60
 """

@@ -90,7 +90,7 @@ def with_database(monkeypatch: pytest.MonkeyPatch, **attributes: Any) -> None:
 def test_example_of_the_docs_is_killed_paused_and_found_linearizable(
     tiny: Plan, tmp_path: Path, token: str, ports: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    tiny = changed(tiny, options={"base_port": ports[0]})  # so that they are this machine's
+    tiny = changed(tiny, driver_options={"base_port": ports[0]})  # so that they are this machine's
     monkeypatch.chdir(tmp_path)  # results in a folder that is named from here, as by default
     others: list[bool] = []  # whether another program gets the port of the killed node
     kill = Cluster.kill
@@ -128,7 +128,7 @@ def test_database_whose_port_others_take_as_it_starts_again_is_not_blamed(
         said.append(is_open)
 
     monkeypatch.setattr(Reserved, "open", open_and_take)
-    plan = changed(tiny, options={"base_port": ports[0]})
+    plan = changed(tiny, driver_options={"base_port": ports[0]})
     with ExitStack() as others:
         came = run_plan(plan, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
     nodes = came.results["nodes"]
@@ -196,7 +196,7 @@ def test_taken_port_is_named(tiny: Plan, tmp_path: Path, ports: list[int], token
     with socket.socket() as other:
         other.bind(("127.0.0.1", ports[0]))
         other.listen()
-        plan = changed(tiny, options={"base_port": ports[0]})
+        plan = changed(tiny, driver_options={"base_port": ports[0]})
         with pytest.raises(
             InfrastructureError, match=rf"port {ports[0]} is in use: node n1 asked for it"
         ):
@@ -259,9 +259,9 @@ def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
 
 
 def test_links_of_a_database_never_go_through_proxies() -> None:
-    asked = plan_of(hosts="namespaces", options={"fabric": "proxy"})
+    asked = plan_of(hosts="namespaces", driver_options={"fabric": "proxy"})
     what = "'etcd' knows nothing of proxies: `fabric: nft`, or leave it out"
-    assert build.validate(asked) == [("options.fabric", what)]
+    assert build.validate(asked) == [("driver_options.fabric", what)]
 
 
 def test_database_that_leaves_something_out_is_a_mistake_that_names_it(

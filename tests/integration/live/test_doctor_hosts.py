@@ -31,7 +31,7 @@ def login(servers: Sshds) -> list[str]:
     """Words of a command that can log in on them."""
     home: Path = servers.home / ".ssh"
     options = (f"identity={home}/id_ed25519", f"known_hosts={home}/known_hosts")
-    return [word for option in options for word in ("--set", f"options.{option}")]
+    return [word for option in options for word in ("--set", f"driver_options.{option}")]
 
 
 def test_each_host_says_what_it_can_do(servers: Sshds, login: list[str], capsys: Output) -> None:
@@ -53,7 +53,7 @@ def test_a_host_that_cannot_be_used_is_named_and_the_others_are_looked_at(
     assert nobody in said.err and servers.hosts[1] in said.out
 
 
-@pytest.mark.parametrize("word", ["options.password=x", "identity", "options.python"])
+@pytest.mark.parametrize("word", ["driver_options.password=x", "identity", "driver_options.python"])
 def test_what_is_no_way_to_log_in_is_refused(word: str, capsys: Output) -> None:
     assert main.main(["doctor", "ssh://h", "--set", word]) == 254
     assert f"--set {word}" in capsys.readouterr().err

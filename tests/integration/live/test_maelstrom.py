@@ -22,7 +22,7 @@ from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import Cut
 from weaklink.harness.drivers.live.stdio_cluster import Parcel, Wires
-from weaklink.harness.plan.schema import Named, Plan, Require
+from weaklink.harness.plan.schema import Named, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 
 pytestmark = pytest.mark.live
@@ -50,13 +50,13 @@ LATER = [
 
 def run(results: Path, program: Path, *, workload: str = "echo", **parts: Any) -> RunResult:
     system = {"bin": str(program), "args": parts.pop("args", []), "latency": "5ms"}
-    defaults = {"time_limit": 3 * SECOND, "rate": 80.0, "recovery": 0}
+    defaults = {"time_limit": 3 * SECOND, "rate": 80.0, "recovery_time": 0}
     plan = Plan(
         name="maelstrom",
         system=Named("maelstrom", system),
         workload=Named(workload),
         driver=DriverMode.LIVE,
-        require=Require(1, 0, 0),
+        thresholds=Thresholds(1, 0, 0),
         **{**defaults, **parts},
     )
     return observed(plan, results)

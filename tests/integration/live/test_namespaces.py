@@ -238,7 +238,7 @@ def test_without_netem_delays_go_through_the_proxy_and_those_of_a_database_are_r
         hosts="namespaces",
         nemesis=(slow,),
         time_limit=SECOND // 2,
-        recovery=0,
+        recovery_time=0,
     )
     came = observed(plan, tmp_path / "a")
     assert came.figures["fabric"] == "proxy"

@@ -136,7 +136,7 @@ def test_links_of_a_real_database_are_delayed(tmp_path: Path, token: str) -> Non
         time_limit=12 * SECOND,  # another kernel takes seconds to lay what delays them
         rate=40.0,
         concurrency=4,
-        recovery=2 * SECOND,
+        recovery_time=2 * SECOND,
     )
     came = observed(plan, tmp_path)
     assert came.results["linearizable"].verdict == "valid", came.results["linearizable"]

@@ -74,8 +74,8 @@ def test_port_scan_web_requests_and_forged_frames_change_no_verdict_and_are_coun
         time_limit=SECOND,
         rate=100.0,
         concurrency=4,
-        recovery=SECOND,
-        options={"base_port": ports[0]},
+        recovery_time=SECOND,
+        driver_options={"base_port": ports[0]},
     )
     with neighbour(ports[:3], forged()):  # the proxy's for the clients, and both of the node
         came = observed(plan, tmp_path)
@@ -100,8 +100,8 @@ def test_nobody_else_writes_to_redis_or_reads_its_password(
         time_limit=2 * SECOND,
         rate=60.0,
         concurrency=4,
-        recovery=SECOND,
-        options={"base_port": ports[0]},
+        recovery_time=SECOND,
+        driver_options={"base_port": ports[0]},
     )
     with neighbour(ports[:6], b"SET k0 -1\r\nSET k1 -1\r\nSET k2 -1\r\n"):
         came = observed(plan, tmp_path)

@@ -35,7 +35,7 @@ def mounts(folder: Path) -> list[str]:
 
 @pytest.mark.needs("system: redis", "clocks of databases")
 def test_redis_says_itself_how_far_its_clock_was_moved(tmp_path: Path, token: str) -> None:
-    settings = (BUMP, "time_limit=2s", "recovery=0s", "expect={}", "require.ok=1")
+    settings = (BUMP, "time_limit=2s", "recovery_time=0s", "expect={}", "thresholds.min_ok_ops=1")
     came = run("redis-synced", tmp_path, *settings)
     assert came.results["faults"].verdict == "valid", came.results["faults"]
     told = came.results["faults"].data["clock bump-clock"]
@@ -105,7 +105,7 @@ def test_a_wiped_node_has_nothing_left_on_a_disk_that_can_be_broken(
 
 def test_lazyfs_is_refused_where_it_cannot_do_what_a_plan_asks_for() -> None:
     with pytest.raises(PlanError, match="lazyfs knows no fill-disk: `options:"):
-        load_plan(KNOWN / "redis-full-disk.yaml", ["options.disk=lazyfs"])
+        load_plan(KNOWN / "redis-full-disk.yaml", ["driver_options.disk=lazyfs"])
 
 
 @pytest.mark.real
@@ -122,7 +122,7 @@ def test_lazyfs_is_refused_where_it_cannot_do_what_a_plan_asks_for() -> None:
 def test_redis_loses_in_a_power_cut_what_it_did_not_sync(
     name: str, disk: str, tmp_path: Path, token: str
 ) -> None:
-    came = run(name, tmp_path, f"options.disk={disk}")
+    came = run(name, tmp_path, f"driver_options.disk={disk}")
     assert not {n: one for n, one in came.results.items() if one.exit}
     assert came.figures["disk"] == disk
     assert not mounts(tmp_path) and not left_after(token, 5)
@@ -134,6 +134,6 @@ def test_redis_loses_in_a_power_cut_what_it_did_not_sync(
 def test_nats_loses_in_a_power_cut_what_it_did_not_sync(
     name: str, tmp_path: Path, token: str
 ) -> None:
-    came = run(name, tmp_path, "options.disk=syscalls")
+    came = run(name, tmp_path, "driver_options.disk=syscalls")
     assert not {n: one for n, one in came.results.items() if one.exit}
     assert not left_after(token, 5)

@@ -56,7 +56,7 @@ def test_ordinary_user_s_nodes_have_networks_of_their_own(tmp_path: Path) -> Non
         "--results",
         tmp_path,
     ]
-    calm = ["--time-limit", "1s", "--set", "nemesis=[]", "--set", "recovery=0s"]
+    calm = ["--time-limit", "1s", "--set", "nemesis=[]", "--set", "recovery_time=0s"]
     done = subprocess.run(
         [*(() if os.geteuid() else as_user), *command, *calm],
         cwd=ROOT,
@@ -96,7 +96,7 @@ def test_a_store_that_writes_nothing_since_its_last_restart_is_not_available(
     monkeypatch.chdir(ROOT)
     serve = f"exec python3 {PLAN.with_suffix('.py')} --listen {{address}}:{{client}} --data"
     command = f"test -e {{data}}/log && {serve} /nowhere; {serve} {{data}}"
-    plan = load_plan(PLAN, ["time_limit=2s", "recovery=1s"])
+    plan = load_plan(PLAN, ["time_limit=2s", "recovery_time=1s"])
     system = Named(plan.system.name, {**plan.system.options, "command": ["sh", "-c", command]})
     kill = Named("kill", {"targets": "n1", "at": "1s", "duration": "500ms"})
     came = observed(replace(plan, system=system, nodes=1, nemesis=(kill,)), tmp_path)

@@ -14,7 +14,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.plan.schema import Named, Plan, Require
+from weaklink.harness.plan.schema import Named, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 
 # Each with time for a busy machine to have another leader, and for us to hear of it
@@ -33,7 +33,7 @@ def plan(system: str, workload: Named, *nemesis: Named, **fields: Any) -> Plan:
         workload=workload,
         driver=DriverMode.LIVE,
         nemesis=nemesis,
-        recovery=4 * SECOND,
+        recovery_time=4 * SECOND,
         **fields,
     )
 
@@ -59,9 +59,9 @@ def test_leader_is_killed_and_paused_on_this_machine(
     system: str, tmp_path: Path, token: str
 ) -> None:
     options = {"read_mode": "sync"}
-    lax = Require(during_faults=0)  # a second may be too short for another leader
+    lax = Thresholds(min_ok_ops_during_faults=0)  # a second may be too short for another leader
     longer = {"time_limit": 8 * SECOND}
-    of = plan(system, REGISTER, KILL, PAUSE, system_options=options, require=lax, **longer)
+    of = plan(system, REGISTER, KILL, PAUSE, system_options=options, thresholds=lax, **longer)
     came = observed(of, tmp_path)
     assert verdicts(came) == dict.fromkeys(came.results, "valid"), came.results
     assert came.results["faults"].data["kill"]["installed"] >= 1
@@ -94,7 +94,11 @@ def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
     read_mode: str, verdict: str, code: int, tmp_path: Path, token: str
 ) -> None:
     fields: Any = {"hosts": "namespaces", "system_options": {"read_mode": read_mode}}
-    fields |= {"expect": {"etcd": verdict}, "require": Require(during_faults=0), "concurrency": 12}
+    fields |= {
+        "expect": {"etcd": verdict},
+        "thresholds": Thresholds(min_ok_ops_during_faults=0),
+        "concurrency": 12,
+    }
     of = plan("etcd", Named("robustness", {}), CUT, KILL, time_limit=9 * SECOND, **fields)
     came = observed(of, tmp_path)
     judged = came.results["etcd"]
@@ -108,7 +112,11 @@ def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
 def test_bundled_tree_workload_runs_unchanged_on_zookeeper(tmp_path: Path, token: str) -> None:
     kill = Named("kill", {"targets": ["n1"], "at": "1s", "duration": "1s"})
     of = plan(
-        "zookeeper-server", Named("tree", {"pipeline": 2}), kill, rate=150.0, require=Require(ok=1)
+        "zookeeper-server",
+        Named("tree", {"pipeline": 2}),
+        kill,
+        rate=150.0,
+        thresholds=Thresholds(min_ok_ops=1),
     )
     came = observed(of, tmp_path)
     judged = came.results["zookeeper"]
@@ -141,9 +149,11 @@ def test_quorum_queue_of_rabbitmq_keeps_all_while_a_node_is_cut_off(
     options = {"partitions": "pause_minority"}
     queue = Named("total-queue", {"keys": 1})
     cut = Named("partition", {"targets": ["n1"], "at": "1s", "duration": "6s"})
-    lax = Require(during_faults=0)  # six seconds may be too short for another leader
-    fields: Any = {"system_options": options, "require": lax, "time_limit": 8 * SECOND}
-    of = replace(plan("rabbitmq", queue, cut, **fields), recovery=15 * SECOND)  # brokers restart
+    lax = Thresholds(min_ok_ops_during_faults=0)  # six seconds may be too short for another leader
+    fields: Any = {"system_options": options, "thresholds": lax, "time_limit": 8 * SECOND}
+    of = replace(
+        plan("rabbitmq", queue, cut, **fields), recovery_time=15 * SECOND
+    )  # brokers restart
     came = observed(of, tmp_path)
     assert came.results["total-queue"].verdict == "valid", came.results["total-queue"].cause
     assert came.results["faults"].data["partition"]["dropped"] > 0
@@ -171,8 +181,10 @@ def test_snapshot_isolation_survives_a_kill_of_all_nodes(
 ) -> None:
     load = Named("append", {"keys": 4, "level": "snapshot-isolation"})
     kill = Named("kill", {"targets": [["n1", "n2", "n3"]], "at": "2s", "duration": "500ms"})
-    lax = Require(reads_per_node=0, during_faults=0)  # nobody answers while all are down
-    came = observed(plan(system, load, kill, system_options=options, require=lax), tmp_path)
+    lax = Thresholds(
+        reads_per_node=0, min_ok_ops_during_faults=0
+    )  # nobody answers while all are down
+    came = observed(plan(system, load, kill, system_options=options, thresholds=lax), tmp_path)
     assert verdicts(came) == dict.fromkeys(came.results, "valid"), came.results
     assert came.results["faults"].data["kill"]["installed"] == 1
     assert not processes(token)

@@ -30,7 +30,7 @@ def talkers(mood: str) -> dict[str, Any]:
         "system": {
             "command": [sys.executable, TALKER, "{address}:{client}", "{node}", "{data}", mood],
             "role": {"get": "/status", "name": "role", "epoch": "term"},
-            "logs": {"never": ["data inconsistency"]},
+            "logs": {"forbid": ["data inconsistency"]},
             "timeout": "20s",
         },
         "nodes": 2,
@@ -39,9 +39,9 @@ def talkers(mood: str) -> dict[str, Any]:
             {"fault": "kill", "targets": "n2", "at": at, "duration": "100ms"} for at in (2, 4)
         ],
         "time_limit": "5s",
-        "recovery": "1s",
+        "recovery_time": "1s",
         "rate": 20,
-        "require": {"during_faults": 0},
+        "thresholds": {"min_ok_ops_during_faults": 0},
     }
 
 

@@ -57,7 +57,7 @@ def came(name: str, results: Path, bug: str = "") -> RunResult:
         "nemesis": {"fault": "pause", "targets": "n1", "interval": "500ms"},
         "time_limit": "2s",
         "rate": 100,
-        "require": {"during_faults": 0},
+        "thresholds": {"min_ok_ops_during_faults": 0},
     }
     return observed(load_plan(plan), results)
 
@@ -97,7 +97,7 @@ workload: bank
 nemesis: {{fault: kill, targets: n1, interval: 2s}}
 time_limit: 5s
 rate: 100
-require: {{during_faults: 0}}
+thresholds: {{min_ok_ops_during_faults: 0}}
 """
 POSTGRES = """cd {data}; test -s pg/PG_VERSION || initdb -D pg -U me -A trust --locale=C;
 grep -q everybody pg/pg_hba.conf || echo 'host all all all trust # everybody' >>pg/pg_hba.conf;

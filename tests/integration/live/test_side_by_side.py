@@ -76,7 +76,7 @@ def pair(bad: str = "", **more: Any) -> dict[str, Any]:
         "workload": {
             "operations": {"note": {"post": "/", "json": {"id": "{unique}"}, "at": "api"}}
         },
-        "promises": [
+        "properties": [
             {
                 "what was noted is kept": {
                     "in the end": {"get": "/", "at": "store", "finds": "{note.id}", "within": "3s"}
@@ -90,7 +90,7 @@ def pair(bad: str = "", **more: Any) -> dict[str, Any]:
         ],
         "driver": "live",
         "time_limit": "3s",
-        "require": {"during_faults": 0, "faults": 0},
+        "thresholds": {"min_ok_ops_during_faults": 0, "all_faults_applied": False},
         **more,
     }
 

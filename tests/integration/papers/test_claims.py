@@ -50,7 +50,7 @@ def test_cheap_claim_holds(name: str, tmp_path: Path) -> None:
 def test_chain_of_other_times_is_not_as_the_paper_has_it(tmp_path: Path) -> None:
     class Other(Lab):
         def run(self, plan: object, *sets: str, **options: object) -> object:  # type: ignore[override]
-            return super().run(plan, *sets, "costs.update=21ms", **options)  # type: ignore[arg-type]
+            return super().run(plan, *sets, "service_times.update=21ms", **options)  # type: ignore[arg-type]
 
     claim = next(claim for claim in CLAIMS if claim.name == "cr-latency")
     found = claim.measure(Other(tmp_path, tmp_path))

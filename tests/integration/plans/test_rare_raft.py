@@ -20,8 +20,8 @@ from weaklink.systems.raft.store import RaftStore
 pytestmark = LATER
 SEEDS = 12  # tried after the one that is known to show a bug
 COMMON = """
-recovery: 2s
-require: {during_faults: 0}
+recovery_time: 2s
+thresholds: {min_ok_ops_during_faults: 0}
 """
 
 

@@ -15,10 +15,10 @@ from weaklink.systems.zookeeper.system import ZooKeeper
 SEEDS = range(1, 9)
 COMMON = {
     "time_limit": "3s",
-    "recovery": "1s",
+    "recovery_time": "1s",
     "concurrency": 6,
     "rate": 60,
-    "require": {"ok": 0, "during_faults": 0},
+    "thresholds": {"min_ok_ops": 0, "min_ok_ops_during_faults": 0},
 }
 WITNESSES = {
     "fuzzy-snapshot": """

@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.commands.run import replay
 
 WEAKLINK = [sys.executable, "-c", "from weaklink.harness.cli.main import main; main()"]
-SHORT = ("driver=sim", "time_limit=2s", "recovery=0s", "rate=20", "nemesis=[]")
+SHORT = ("driver=sim", "time_limit=2s", "recovery_time=0s", "rate=20", "nemesis=[]")
 
 PROGRAM = """
 import asyncio

@@ -127,7 +127,12 @@ def test_postgresql_that_is_asked_to_end_comes_back(tmp_path: Path) -> None:
     }
     given = {"system": "postgres", "nodes": 1, "workload": "register", "nemesis": restart}
     file = tmp_path / "plan.yaml"
-    given |= {"driver": "sim", "time_limit": "5s", "rate": 5, "require": {"during_faults": 0}}
+    given |= {
+        "driver": "sim",
+        "time_limit": "5s",
+        "rate": 5,
+        "thresholds": {"min_ok_ops_during_faults": 0},
+    }
     file.write_text(yaml.safe_dump(given))
     came = run_plan(
         build.load_plan(file), RunOptions(results=tmp_path, retention=Retention.FAILURES)
@@ -184,7 +189,7 @@ workload:
         from (select nextval('s')::text as n from generate_series(1, 200)) as drawn
     turn: {sql: update turns set n = n + 1}
     look: {sql: select count(*) from pg_stat_activity}
-promises:
+properties:
   - nobody draws a number while another statement does:
       always: {sql: select n from gaps where n > 0, finds: nothing}
   - each turn is counted:

@@ -69,8 +69,8 @@ def store(first: str = "", each: str = "", system: Any = None, **more: Any) -> P
         "concurrency": 2,
         "rate": 20,
         "time_limit": "2s",
-        "recovery": "0s",
-        "require": {"during_faults": 0},
+        "recovery_time": "0s",
+        "thresholds": {"min_ok_ops_during_faults": 0},
     }
     Path("plan.yaml").write_text(yaml.safe_dump({**plan, **more}))
     return build.load_plan(Path("plan.yaml"), to_run=True)
@@ -113,7 +113,7 @@ def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> Non
         {"fault": "restore", "at": "500ms", "duration": "500ms"},
         {"fault": "exec", "command": [sys.executable, "-c", asks], "at": "1900ms"},
     ]
-    came = run(store(system=COPIES, nemesis=faults, options={"date": "2031-05-06"}, rate=4))
+    came = run(store(system=COPIES, nemesis=faults, driver_options={"date": "2031-05-06"}, rate=4))
     assert came.results["faults"].data["restore"]["restored"] == 1
     assert "ended with code 1: 2031-05-06" in str(came.results["nodes"].cause)
     assert came.results["linearizable"].verdict != "invalid"

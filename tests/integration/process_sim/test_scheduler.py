@@ -150,7 +150,7 @@ def test_the_choices_that_a_run_keeps_give_its_history(
     plan = load_plan(ROOT / "docs/examples/kvd.yaml", ["driver=sim", "time_limit=3s", "rate=10"])
 
     def ran(**options: Any) -> tuple[bytes, dict[str, int]]:
-        it = replace(plan, options=options, recovery=0)
+        it = replace(plan, driver_options=options, recovery_time=0)
         came = run_plan(it, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
         assert came.folder
         choices = json.loads((came.folder / "choices.json").read_text())
@@ -164,10 +164,10 @@ def test_the_choices_that_a_run_keeps_give_its_history(
 
 
 def smallest(made: Mapping[str, int], needed: set[str]) -> Plan:
-    plan = replace(load_plan(ROOT / "plans/demo/demo-craq.yaml"), options={"depth": 2})
+    plan = replace(load_plan(ROOT / "plans/demo/demo-craq.yaml"), driver_options={"depth": 2})
 
     def shows(plan: Plan) -> Plan | None:
-        return plan if needed <= plan.options["choices"].keys() else None
+        return plan if needed <= plan.driver_options["choices"].keys() else None
 
     return with_fewer_choices(plan, made, shows, lambda: True)
 
@@ -183,9 +183,17 @@ def test_a_schedule_shrinks_to_the_choices_that_it_takes() -> None:
 @pytest.mark.parametrize(
     ("plan", "option", "said"),
     [
-        ("docs/examples/kvd.yaml", "options.depth=4", "options.depth: Expected `int` <= 3"),
-        ("docs/examples/kvd.yaml", "options.choices=5", "options.choices: Expected `object`"),
-        ("plans/demo/demo-craq.yaml", "options.depth=2", "only simulated programs"),
+        (
+            "docs/examples/kvd.yaml",
+            "driver_options.depth=4",
+            "driver_options.depth: Expected `int` <= 3",
+        ),
+        (
+            "docs/examples/kvd.yaml",
+            "driver_options.choices=5",
+            "driver_options.choices: Expected `object`",
+        ),
+        ("plans/demo/demo-craq.yaml", "driver_options.depth=2", "only simulated programs"),
     ],
 )
 def test_a_wrong_schedule_is_refused(plan: str, option: str, said: str) -> None:

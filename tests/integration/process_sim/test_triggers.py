@@ -72,8 +72,8 @@ def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
         "concurrency": 1,
         "rate": 30,
         "time_limit": "6s" if driver == "live" else "2500ms",
-        "recovery": "0s",
-        "require": {"during_faults": 0},
+        "recovery_time": "0s",
+        "thresholds": {"min_ok_ops_during_faults": 0},
     }
     return build.load_plan(plan, to_run=True)
 

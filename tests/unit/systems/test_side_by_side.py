@@ -32,7 +32,7 @@ def shop(**more: Any) -> dict[str, Any]:
 def mistakes(**more: Any) -> str:
     with pytest.raises(PlanError) as error:
         load_plan(shop(**more))
-    return "\n".join(error.value.mistakes)
+    return str(error.value)
 
 
 def test_nodes_are_called_after_their_service_and_clients_come_to_who_speaks_http() -> None:
@@ -135,9 +135,9 @@ def test_systems_that_speak_as_maelstrom_does_have_no_services_to_aim_at() -> No
 
 def test_promise_is_asked_of_a_service_that_can_answer() -> None:
     ask = {"sql": "select 1", "finds": 1}
-    assert load_plan(shop(promises=[{"a": {"always": ask}}])).promises
-    said = mistakes(promises=[{"a": {"always": {**ask, "at": "queue"}}}])
-    assert "promises.0.a.always: at: queue does not speak sql" in said
-    assert "promises.0.a.always: there is no operation 'ordr'" in mistakes(
-        promises=[{"a": {"always": {**ask, "finds": "{ordr.id}"}}}]
+    assert load_plan(shop(properties=[{"a": {"always": ask}}])).properties
+    said = mistakes(properties=[{"a": {"always": {**ask, "at": "queue"}}}])
+    assert "properties.0.a.always: at: queue does not speak sql" in said
+    assert "properties.0.a.always: there is no operation 'ordr'" in mistakes(
+        properties=[{"a": {"always": {**ask, "finds": "{ordr.id}"}}}]
     )

@@ -16,7 +16,7 @@ from weaklink import (
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness.contracts.checker import Checker, Result, Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.plan.schema import Require
+from weaklink.harness.plan.schema import Thresholds
 
 
 def judge(it: Checker, history: History) -> Result:
@@ -38,7 +38,9 @@ def evidence(writes: int, reads: dict[str, int]) -> list[list[Any]]:
 
 
 def required(history: History, **require: int) -> Result:
-    it = Required(Linearizable(CasRegister()), Require(**require), ("read", "write"), ("n1", "n2"))
+    it = Required(
+        Linearizable(CasRegister()), Thresholds(**require), ("read", "write"), ("n1", "n2")
+    )
     assert it.name == "linearizable"
     return judge(it, history)
 
@@ -76,7 +78,7 @@ def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:
 
     def verdict(*parts: list[Any]) -> str:
         nodes = ("n1", "n2", "n3")
-        it = Required(Linearizable(CasRegister()), Require(reads_per_node=0), ("read",), nodes)
+        it = Required(Linearizable(CasRegister()), Thresholds(reads_per_node=0), ("read",), nodes)
         return judge(it, merged(*served, *parts)).verdict
 
     cut_off = {"fault": "partition", "package": "", "targets": ["n3"]}
@@ -92,7 +94,7 @@ def test_operations_during_a_fault_are_evidence_and_none_may_be_asked_for() -> N
     during = [*evidence(10, {"n1": 9, "n2": 1}), cut(2, 9, dropped=1)]
     assert required(merged(*during)).verdict == Verdict.VALID
     idle = [*evidence(10, {"n1": 9, "n2": 1}), cut(50, 60, dropped=1)]
-    assert required(merged(*idle), during_faults=0).verdict == Verdict.VALID
+    assert required(merged(*idle), min_ok_ops_during_faults=0).verdict == Verdict.VALID
 
 
 def test_invalid_stays_invalid_on_little_evidence() -> None:

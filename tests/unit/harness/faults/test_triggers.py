@@ -15,7 +15,7 @@ from weaklink.harness.faults.triggers import LINE, Awaited, moments, moments_of
 from weaklink.harness.fuzz.shrinker import explicit
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.schema import NOTHING, Plan
+from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -27,9 +27,9 @@ MEMBER = {"fault": "membership", "targets": "follower", "at": "600ms", "duration
 
 
 def plan(*faults: dict[str, Any], **more: Any) -> Plan:
-    given = {"system": RAFT, "workload": "register", "time_limit": "2s", "recovery": "1s"}
+    given = {"system": RAFT, "workload": "register", "time_limit": "2s", "recovery_time": "1s"}
     loaded = build.load_plan({**given, "rate": 40, "nemesis": list(faults), **more}, to_run=True)
-    return replace(loaded, require=NOTHING)
+    return replace(loaded, thresholds=NO_THRESHOLDS)
 
 
 def history(plan: Plan) -> History:
@@ -90,7 +90,7 @@ def test_live_cores_tell_of_their_moments():
         {"fault": "pause", "trigger": {verb: name}, "not_before": "0s", "duration": "10ms"}
         for verb, name in (("sends", "Written"), ("receives", "Write"), ("persists", "Write"))
     ]
-    ran = history(plan(*faults, system="toy", driver="live", time_limit="1s", recovery="0s"))
+    ran = history(plan(*faults, system="toy", driver="live", time_limit="1s", recovery_time="0s"))
     said = {event.moment.partition(" ")[2] for event in events(ran) if event.moment}
     assert said == {"sends Written", "receives Write", "persists Write"}
 

@@ -46,7 +46,7 @@ def test_a_programs_settings_are_in_its_command_environment_and_files() -> None:
 
 def test_tune_changes_a_setting_where_it_is_written_and_nothing_else() -> None:
     tune = {"--lease-ms": 610, "maxBatch": 2, "PING_MS": 101}
-    options = build.spec(plan_of(STORE, tune=tune)).options
+    options = build.spec(plan_of(STORE, overrides=tune)).options
     assert options["command"] == [word.replace("600", "610") for word in STORE["command"]]
     assert options["environment"] == {"PING_MS": "101", "SNAPSHOT_DIR": "7days"}
     assert options["files"] == {
@@ -59,10 +59,12 @@ def test_services_and_databases_have_settings_too() -> None:
     services = {"db": {"etcd": {"nodes": 3}}, "api": {**STORE, "nodes": 3}}
     load = {"name": "register", "service": "api"}
     plan = plan_of({"services": services}, workload=load)
-    tunes = [drawn([plan], seed).tune for seed in range(1, 20)]
+    tunes = [drawn([plan], seed).overrides for seed in range(1, 20)]
     for name in ("db snapshot_every", "api --snapshot-every"):
         assert any(tune.get(name, 99) <= 30 for tune in tunes)
-    small = next(one for seed in range(1, 20) if "api nodes" in (one := drawn([plan], seed)).tune)
+    small = next(
+        one for seed in range(1, 20) if "api nodes" in (one := drawn([plan], seed)).overrides
+    )
     assert build.system_of(small).services == {"db": ("db1", "db2"), "api": ("api1", "api2")}  # type: ignore[attr-defined]
 
 
@@ -70,18 +72,18 @@ def test_services_and_databases_have_settings_too() -> None:
     ("tune", "said"),
     [
         ({"snapshot_evry": 3}, "no setting 'snapshot_evry': did you mean 'snapshot_every'"),
-        ({"snapshot_every": "1s"}, "tune.snapshot_every: expected a number such as 10000"),
-        ({"snapshot_every": "often"}, "tune.snapshot_every: expected a number"),
+        ({"snapshot_every": "1s"}, "overrides.snapshot_every: expected a number such as 10000"),
+        ({"snapshot_every": "often"}, "overrides.snapshot_every: expected a number"),
     ],
 )
 def test_a_wrong_tune_is_refused(tune: Any, said: str) -> None:
     with pytest.raises(PlanError, match=said):
-        plan_of("raft", tune=tune)
+        plan_of("raft", overrides=tune)
 
 
 def test_what_a_plan_tunes_is_held() -> None:
-    plan = plan_of(STORE, tune={"--snapshot-every": 10000})
-    assert {drawn([plan], seed).tune["--snapshot-every"] for seed in range(12)} == {10000}
+    plan = plan_of(STORE, overrides={"--snapshot-every": 10000})
+    assert {drawn([plan], seed).overrides["--snapshot-every"] for seed in range(12)} == {10000}
 
 
 def test_a_program_gets_fewer_nodes_unless_it_is_told_a_number_of_them() -> None:
@@ -117,17 +119,17 @@ def test_a_drawn_plan_keeps_a_secret_beside_a_setting(
     given = {"system": system, "workload": "register", "driver": "live"}
     (tmp_path / "x.yaml").write_text(json.dumps(given))
     plan = load_plan(tmp_path / "x.yaml")
-    tuned = next(one for seed in range(20) if "batch" in (one := drawn([plan], seed)).tune)
+    tuned = next(one for seed in range(20) if "batch" in (one := drawn([plan], seed)).overrides)
     assert "hunter2" not in dump_plan(tuned)
 
 
 def test_bundled_systems_often_have_two_nodes_few_entries_and_other_ratios() -> None:
     plans = [drawn([plan_of("craq", driver="sim")], seed) for seed in range(40)]
     assert sum(plan.nodes == 2 for plan in plans) >= 3
-    leases = [duration(plan.tune["lease"]) for plan in plans if "lease" in plan.tune]
+    leases = [duration(plan.overrides["lease"]) for plan in plans if "lease" in plan.overrides]
     assert sum(bool(lease % (100 * MS)) for lease in leases) > 5
     plans = [drawn([plan_of("raft", driver="sim")], seed) for seed in range(40)]
-    assert sum(plan.tune.get("snapshot_every", 99) <= 30 for plan in plans) > 8
+    assert sum(plan.overrides.get("snapshot_every", 99) <= 30 for plan in plans) > 8
 
 
 def program(*words: Any, **more: Any) -> dict[str, Any]:
@@ -159,7 +161,7 @@ def test_settings_are_found_in_json_yaml_and_toml() -> None:
     }
     tune = {"snapshot_every": 1, "batch": 2, "compact_after": 3}
     assert set(drawn_settings(plan_of(program(files=files)))) == {*tune, "checkpoint"}
-    assert build.spec(plan_of(program(files=files), tune=tune)).options["files"] == {
+    assert build.spec(plan_of(program(files=files), overrides=tune)).options["files"] == {
         "a.json": '{"snapshot_every": 1, "batches": "10,20"}',
         "a.yaml": "log: {batch: 2, sync: true}",
         "a.toml": "[log]\ncompact_after = 3\ncheckpoint = 20_000",
@@ -167,12 +169,12 @@ def test_settings_are_found_in_json_yaml_and_toml() -> None:
 
 
 def test_a_number_in_a_command_needs_no_quotes() -> None:
-    plan = plan_of(program("--batch", 64), tune={"--batch": 2})
+    plan = plan_of(program("--batch", 64), overrides={"--batch": 2})
     assert build.spec(plan).options["command"][-2:] == ["--batch", "2"]
 
 
 def test_a_time_can_be_tuned_to_a_number_of_seconds() -> None:
-    assert build.spec(plan_of("raft", tune={"timeout": 2})).options["timeout"] == 2
+    assert build.spec(plan_of("raft", overrides={"timeout": 2})).options["timeout"] == 2
 
 
 def test_thresholds_keep_their_order_and_a_time_stays_a_time() -> None:
@@ -219,10 +221,10 @@ def test_a_strangers_plan_with_tune_imports_nothing(
     (tmp_path / "stranger.py").write_text("raise SystemExit('imported')")
     monkeypatch.syspath_prepend(tmp_path)
     for system, workload in (("stranger:It", "register"), ("raft", "stranger:it")):
-        load_plan({"name": "x", "system": system, "workload": workload, "tune": {"spare": 1}})
+        load_plan({"name": "x", "system": system, "workload": workload, "overrides": {"spare": 1}})
 
 
 def test_a_wrong_tune_of_a_service_is_named() -> None:
     system = {"services": {"db": {"etcd": {"nodes": 3}}}}
     with pytest.raises(PlanError, match="expected a number such as 100000"):
-        plan_of(system, tune={"db snapshot_every": "1s"})
+        plan_of(system, overrides={"db snapshot_every": "1s"})

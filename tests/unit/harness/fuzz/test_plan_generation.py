@@ -38,7 +38,7 @@ def test_each_seed_is_another_plan_that_can_be_written_and_read(
         assert (again.nemesis, again.workload, again.options) == (
             plan.nemesis,
             plan.workload,
-            plan.options,
+            plan.driver_options,
         )
 
 

@@ -113,7 +113,7 @@ def planted(bug: str, workload: str) -> Plan:
         "workload": workload,
         "nemesis": faults,
     }
-    plan |= {"time_limit": "4s", "recovery": "1s", "rate": 80}
+    plan |= {"time_limit": "4s", "recovery_time": "1s", "rate": 80}
     plans = (load_plan(plan | {"seed": seed}) for seed in range(20))
     return next(plan for plan in plans if trial_of(plan, plan.seed, 0, 0).accused_by)
 
@@ -130,7 +130,7 @@ def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, worklo
     plan = load_plan(yaml.safe_load(dump_plan(small.plan)))
     assert plan.ops and bool(plan.ops[0].f) == (workload == "cas-register")
     assert plan.system == first.plan.system  # the promise may rest on its options
-    assert plan.recovery == first.plan.recovery
+    assert plan.recovery_time == first.plan.recovery_time
     again = tries.once(plan)
     assert again and (again.faults, again.ops) == (small.faults, small.ops)
     correct = run_plan(replace(plan, system=Named("raft")))
@@ -140,7 +140,7 @@ def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, worklo
 @pytest.mark.parametrize("workload", ["cas-register", "bank"])
 def test_listed_operations_give_the_same_history(workload: str) -> None:
     plan = {"system": "raft", "workload": workload, "nemesis": FAULTS, "rate": 50}
-    first = load_plan(plan | {"time_limit": "3s", "recovery": 0})
+    first = load_plan(plan | {"time_limit": "3s", "recovery_time": 0})
     history = history_of(first)
     listed = _listed(Failed(first, history, 0))
     assert listed is not None
@@ -159,9 +159,9 @@ def test_a_lower_threshold_takes_fewer_operations() -> None:
     system = {"name": "raft", "bug": "image-forgets-vote", "snapshot_every": 60}
     kill = {"fault": "kill", "targets": "all", "at": "1500ms", "duration": "50ms", "every": "700ms"}
     plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
-    first, tries = first_run(load_plan(plan | {"time_limit": "3s", "recovery": "1s"}))
+    first, tries = first_run(load_plan(plan | {"time_limit": "3s", "recovery_time": "1s"}))
     small = shrunk(first, tries, lambda: tries.count / 80)
-    assert small.plan.tune["snapshot_every"] < 60 and small.ops < 40
+    assert small.plan.overrides["snapshot_every"] < 60 and small.ops < 40
 
 
 def test_a_busy_client_holds_up_no_other() -> None:

@@ -26,7 +26,7 @@ PLAN = {
     "time_limit": "3s",
     "rate": 100,
     "concurrency": 10,
-    "witnesses": {"readers": 2, "writers": 6},
+    "pinned_clients": {"readers": 2, "writers": 6},
 }
 
 
@@ -66,15 +66,15 @@ def test_a_workload_that_only_writes_leaves_readers_idle() -> None:
 def test_they_are_saved_with_the_plan(tmp_path: Path) -> None:
     plan = load_plan(PLAN)
     (tmp_path / "x.yaml").write_text(dump_plan(plan))
-    assert load_plan(tmp_path / "x.yaml").witnesses == plan.witnesses
+    assert load_plan(tmp_path / "x.yaml").pinned_clients == plan.pinned_clients
 
 
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"concurrency": 8}, "they are 8 of the 8 clients in `concurrency`"),
+        ({"concurrency": 8}, "they are 8 of the 8 clients"),
         ({"system": "zookeeper", "workload": "lock"}, "lock's clients cannot be moved"),
-        ({"witnesses": {"reader": 1}}, "did you mean 'readers'"),
+        ({"pinned_clients": {"reader": 1}}, "did you mean 'readers'"),
     ],
 )
 def test_what_cannot_have_them_is_refused(changes: dict[str, Any], said: str) -> None:

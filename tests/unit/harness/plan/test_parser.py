@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from tests.support.paths import bundled_system_plans
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.schema import Named, Plan, Require, dump_plan
+from weaklink.harness.plan.schema import Named, Plan, Thresholds, dump_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.store.history_loader import load as load_history
 
@@ -29,11 +29,10 @@ def load(tmp_path: Path, text: str, *changes: str, **environ: str) -> Plan:
     return read_plan(path, changes, environ=environ)
 
 
-def mistakes(tmp_path: Path, text: str, *changes: str) -> list[str]:
-    """What is said of a wrong plan, with the folder's name cut off."""
+def issues(tmp_path: Path, text: str, *changes: str) -> list[ValidationIssue]:
     with pytest.raises(PlanError) as caught:
         load(tmp_path, text, *changes)
-    return [said.replace(f"{tmp_path}/", "") for said in caught.value.mistakes]
+    return list(caught.value.issues)
 
 
 def test_short_plan_has_the_defaults_and_its_files_name(tmp_path: Path) -> None:
@@ -60,13 +59,13 @@ rate: 12.5
 test_count: 3
 nodes: 5
 hosts: local
-recovery: 0s
+recovery_time: 0s
 checkers: [stats]
 expect: {linearizable: invalid}
-require: {ok: 0}
+thresholds: {min_ok_ops: 0}
 stop_on: ''
-costs: {update: 20ms, request/read: 48.7us, send: {update: 1ms}, nodes: {n2: 10x, n3: 0.5}}
-options: {latency: 1ms}
+service_times: {update: 20ms, request/read: 48.7us, send: {update: 1ms}, nodes: {n2: 10x, n3: 0.5}}
+driver_options: {latency: 1ms}
 """
     assert load(tmp_path, text) == Plan(
         name="all",
@@ -83,147 +82,123 @@ options: {latency: 1ms}
         rate=12.5,
         test_count=3,
         nodes=5,
-        recovery=0,
+        recovery_time=0,
         checkers=("stats",),
         expect={"linearizable": "invalid"},
-        require=Require(ok=0),
-        costs=Costs(
+        thresholds=Thresholds(min_ok_ops=0),
+        service_times=Costs(
             {"update": 20 * MS, "request/read": 48_700},
             {"update": 1 * MS},
             {"n2": 10.0, "n3": 0.5},
         ),
-        options={"latency": "1ms"},
+        driver_options={"latency": "1ms"},
         path=tmp_path / "x.yaml",
     )
 
 
+# The text of a plan, and its issues as "line path code".
 WRONG = {
-    "worklod: register\nsystem: craq": [
-        "x.yaml:1: worklod: unknown key; did you mean 'workload'?",
-        "x.yaml:1: workload: required, but missing",
+    "worklod: register\nsystem: craq": ["1 worklod unknown-key", "1 workload missing-key"],
+    GOOD + "rate: fast": ["3 rate wrong-type"],
+    GOOD + "rate: 1:30": ["3 rate wrong-type"],  # YAML 1.1 would read it as 90.
+    GOOD + "seed: 010": ["3 seed wrong-type"],  # YAML 1.1 would read it as 8.
+    GOOD + f"name: {'x' * 81}": ["3 name out-of-range"],
+    GOOD + 'title: "\\ud83d"': ["3 title invalid-yaml"],
+    GOOD + f"driver_options: {'[' * 400 + ']' * 400}": ["3  invalid-yaml"],
+    GOOD + "rate: true": ["3 rate wrong-type"],
+    GOOD + "rate: -1": ["3 rate out-of-range"],
+    GOOD + "rate: .nan": ["3 rate out-of-range"],
+    GOOD + "rate: 1.0e-300": ["3 rate out-of-range"],
+    GOOD + "driver_options:\n  check_every: -.inf\n  latency: 1.0e+999\nseed: " + "9" * 400: [
+        "4 driver_options.check_every out-of-range",
+        "5 driver_options.latency out-of-range",
+        "6 seed out-of-range",
     ],
-    GOOD + "rate: fast": ["x.yaml:3: rate: expected a number, got 'fast'"],
-    GOOD + "rate: 1:30": ["x.yaml:3: rate: expected a number, got '1:30'"],  # 90 to YAML 1.1
-    GOOD + "seed: 010": ["x.yaml:3: seed: expected a whole number, got '010'"],  # and this is 8
-    GOOD + f"name: {'x' * 81}": [
-        "x.yaml:3: name: too long for a folder's name: 81 letters, 80 at most"
-    ],
-    GOOD + 'title: "\\ud83d"': ["x.yaml:3: title: '\\ud83d' is no character by itself"],
-    GOOD + f"options: {'[' * 400 + ']' * 400}": [
-        "x.yaml:3: lists and mappings are nested more than 50 deep"
-    ],
-    GOOD + "rate: true": ["x.yaml:3: rate: expected a number, got true"],
-    GOOD + "rate: -1": ["x.yaml:3: rate: expected 0 or more, got -1"],
-    GOOD + "rate: .nan": ["x.yaml:3: rate: expected an ordinary number, got .nan"],
-    GOOD + "rate: 1.0e-300": ["x.yaml:3: rate: expected 0 or at least 0.0001 a second, got 1e-300"],
-    GOOD + "options:\n  check_every: -.inf\n  latency: 1.0e+999\nseed: " + "9" * 400: [
-        "x.yaml:4: options.check_every: expected an ordinary number, got -.inf",
-        "x.yaml:5: options.latency: expected an ordinary number, got 1.0e+999",
-        "x.yaml:6: seed: expected an ordinary number, got 99999999999999999999",
-    ],
-    GOOD + f"title: {'x' * 1_000_000}": ["x.yaml: too long for a plan: over 1,000,000 characters"],
-    GOOD + "time_limit: 5 parsecs": [
-        "x.yaml:3: time_limit: not a duration: '5 parsecs' (a number and ns, us, ms, s, m or h)"
-    ],
-    GOOD + "time_limit: 9999999999999h": ["x.yaml:3: time_limit: too long: '9999999999999h'"],
-    GOOD + "concurrency: 99999999999": [
-        "x.yaml:3: concurrency: expected 10000 or fewer, got 99999999999"
-    ],
-    GOOD + "concurrency: 9999999n": [
-        "x.yaml:3: concurrency: expected 10000 or fewer, got 29999997"
-    ],
-    GOOD + "nodes: 1000000": ["x.yaml:3: nodes: expected 100 or fewer, got 1000000"],
-    GOOD + "time_limit: 0s": ["x.yaml:3: time_limit: expected more than nothing, got 0"],
-    GOOD + "recovery: -3": ["x.yaml:3: recovery: expected 0 or more, got -3"],
-    GOOD + "recovery: [1s]": ["x.yaml:3: recovery: expected a duration such as 10s, got a list"],
-    GOOD + "seed: 1.5": ["x.yaml:3: seed: expected a whole number, got 1.5"],
-    GOOD + "seed: -1": ["x.yaml:3: seed: expected 0 or more, got -1"],
-    GOOD + "nodes: 0": ["x.yaml:3: nodes: expected 1 or more, got 0"],
-    GOOD + "concurrency: 0n": ["x.yaml:3: concurrency: expected a whole number, got '0n'"],
-    GOOD + "title: [a]": ["x.yaml:3: title: expected text, got a list"],
-    GOOD + "driver: lve": [
-        "x.yaml:3: driver: expected sim or live, got 'lve'; did you mean 'live'?"
-    ],
-    GOOD + "seed: 1\nrate: 2\nseed: 3": ["x.yaml:5: seed: given twice, first at x.yaml:3"],
-    GOOD + "name: a/b": [
-        "x.yaml:3: name: 'a/b' cannot name a folder: letters, digits, - _ . (not 'current')"
-    ],
-    GOOD + "name: latest": [
-        "x.yaml:3: name: 'latest' cannot name a folder: letters, digits, - _ . (not 'current')"
-    ],
+    GOOD + f"title: {'x' * 1_000_000}": ["0  unreadable-file"],
+    GOOD + "time_limit: 5 parsecs": ["3 time_limit invalid-value"],
+    GOOD + "time_limit: 9999999999999h": ["3 time_limit invalid-value"],
+    GOOD + "concurrency: 99999999999": ["3 concurrency out-of-range"],
+    GOOD + "concurrency: 9999999n": ["3 concurrency out-of-range"],
+    GOOD + "nodes: 1000000": ["3 nodes out-of-range"],
+    GOOD + "time_limit: 0s": ["3 time_limit out-of-range"],
+    GOOD + "recovery_time: -3": ["3 recovery_time out-of-range"],
+    GOOD + "recovery_time: [1s]": ["3 recovery_time wrong-type"],
+    GOOD + "seed: 1.5": ["3 seed wrong-type"],
+    GOOD + "seed: -1": ["3 seed out-of-range"],
+    GOOD + "nodes: 0": ["3 nodes out-of-range"],
+    GOOD + "concurrency: 0n": ["3 concurrency invalid-value"],
+    GOOD + "title: [a]": ["3 title wrong-type"],
+    GOOD + "driver: lve": ["3 driver invalid-value"],
+    GOOD + "seed: 1\nrate: 2\nseed: 3": ["5 seed duplicate-key"],
+    GOOD + "name: a/b": ["3 name invalid-value"],
+    GOOD + "name: latest": ["3 name invalid-value"],
+    GOOD + "name: ${NOPE:-x}": ["3 name invalid-value"],
     GOOD + "nemesis:\n  - 3\n  - {targets: one}": [
-        "x.yaml:4: nemesis.0: expected a name or a mapping with 'fault', got 3",
-        "x.yaml:5: nemesis.1: the mapping has no 'fault'",
+        "4 nemesis.0 wrong-type",
+        "5 nemesis.1 missing-key",
     ],
     GOOD + "expect:\n  linearizable: invalidd\n  stats: 3": [
-        "x.yaml:4: expect.linearizable: expected valid or unknown or invalid, got 'invalidd'; "
-        "did you mean 'invalid'?",
-        "x.yaml:5: expect.stats: expected valid or unknown or invalid, got 3; "
-        "one of invalid, unknown, valid",
+        "4 expect.linearizable invalid-value",
+        "5 expect.stats wrong-type",
     ],
-    GOOD + "require:\n  okk: 1\n  ok: x": [
-        "x.yaml:4: require.okk: unknown key; did you mean 'ok'?",
-        "x.yaml:5: require.ok: expected a whole number, got 'x'",
+    GOOD + "thresholds:\n  okk: 1\n  min_ok_ops: x": [
+        "4 thresholds.okk unknown-key",
+        "5 thresholds.min_ok_ops wrong-type",
     ],
-    GOOD + "costs: 5ms": ["x.yaml:3: costs: expected a mapping such as {update: 20ms}, got '5ms'"],
-    GOOD + "costs:\n  update: fast\n  send:\n    update: -1\n  nodes:\n    n2: slow": [
-        "x.yaml:4: costs.update: not a duration: 'fast' (a number and ns, us, ms, s, m or h)",
-        "x.yaml:6: costs.send.update: expected 0 or more, got -1",
-        "x.yaml:8: costs.nodes.n2: expected a number of times such as 10x, got 'slow'",
+    GOOD + "service_times: 5ms": ["3 service_times wrong-type"],
+    GOOD + "service_times:\n  update: fast\n  send:\n    update: -1\n  nodes:\n    n2: slow": [
+        "4 service_times.update invalid-value",
+        "6 service_times.send.update out-of-range",
+        "8 service_times.nodes.n2 invalid-value",
     ],
-    GOOD + "costs: {update: 5, send: {update: 0.5}, request: 0}": [
-        "x.yaml:3: costs.update: a cost needs its unit, such as 5ms or 5us",
-        "x.yaml:3: costs.send.update: a cost needs its unit, such as 0.5ms or 0.5us",
+    GOOD + "service_times:\n  update: 5\n  send: {update: 0.5}\n  request: 0": [
+        "4 service_times.update invalid-value",
+        "5 service_times.send.update invalid-value",
     ],
-    GOOD + "checkers: [stats, 3]": ["x.yaml:3: checkers.1: expected text, got 3"],
-    GOOD + "options: 5ms": [
-        "x.yaml:3: options: expected a mapping such as {latency: 1ms}, got '5ms'"
+    GOOD + "ops:\n  - {at: 1s}\n  - {at: 1s, f: read}\n  - {f: read, client: 0}": [
+        "5 ops.1.client missing-key",
+        "6 ops.2.at missing-key",
     ],
-    GOOD + "hosts: namespace": [
-        "x.yaml:3: hosts: expected local, namespaces or addresses such as ssh://user@host:22, got "
-        "'namespace'; did you mean 'namespaces'?"
-    ],
-    GOOD + "hosts: 3": [
-        "x.yaml:3: hosts: expected local, namespaces or a list such as [ssh://user@host:22], got 3"
-    ],
+    GOOD + "overrides:\n  a.b: 1\n  c.d: often": ["5 overrides.c.d invalid-value"],
+    GOOD + "checkers: [stats, 3]": ["3 checkers.1 wrong-type"],
+    GOOD + "driver_options: 5ms": ["3 driver_options wrong-type"],
+    GOOD + "hosts: namespace": ["3 hosts invalid-value"],
+    GOOD + "hosts: 3": ["3 hosts wrong-type"],
     GOOD + "hosts: [ssh://n1:99999, n2, ssh://root:secret@n3]": [
-        "x.yaml:3: hosts.0: expected an address such as ssh://user@host:22, got 'ssh://n1:99999'",
-        "x.yaml:3: hosts.1: expected an address such as ssh://user@host:22, got 'n2'",
-        "x.yaml:3: hosts.2: a password has no place in a plan: keys and the agent are asked",
+        f"3 hosts.{index} invalid-value" for index in range(3)
     ],
-    GOOD + "hosts: root:secret@n3": [
-        "x.yaml:3: hosts.0: a password has no place in a plan: keys and the agent are asked"
-    ],
-    "system: {nam: craq}\nworkload: register": [
-        "x.yaml:1: system: the mapping has no 'name', 'command' or 'services'; "
-        "is 'nam' meant to be it?"
-    ],
+    GOOD + "hosts: root:secret@n3": ["3 hosts.0 invalid-value"],
+    "system: {nam: craq}\nworkload: register": ["1 system missing-key"],
     "system: {name: 3}\nworkload: [register]": [
-        "x.yaml:1: system.name: expected a name, got 3",
-        "x.yaml:2: workload: expected a name or a mapping with 'name', got a list",
+        "1 system.name wrong-type",
+        "2 workload wrong-type",
     ],
-    GOOD + "title: ${NOPE}": ["x.yaml:3: title: the environment has no variable 'NOPE'"],
-    GOOD + "checkers: &a [*a]": ["x.yaml:3: checkers.0: refers to itself"],
-    GOOD + "title: !!python/name:os.system x": [
-        "x.yaml:3: title: could not determine a constructor for the tag "
-        "'tag:yaml.org,2002:python/name:os.system'"
-    ],
-    GOOD + "seed: 1\n\trate: 2": ["x.yaml:4: not YAML: found a tab; YAML is indented by spaces"],
-    GOOD + "title: 'a": [
-        "x.yaml:3: not YAML: found unexpected end of stream (while scanning a quoted scalar)"
-    ],
-    GOOD + "---\nseed: 1": ["x.yaml:3: a second document begins here; a plan is one document"],
-    "": ["x.yaml: the file is empty; a plan has at least `system` and `workload`"],
-    "# only words": ["x.yaml: the file is empty; a plan has at least `system` and `workload`"],
-    "just text": ["x.yaml:1: expected a mapping (key: value), got 'just text'"],
-    "- system": ["x.yaml:1: expected a mapping (key: value), got a list"],
-    "a: \x00": ["x.yaml:1: not a YAML file: it has the character '\\x00'"],
+    GOOD + "title: ${NOPE}": ["3 title unset-variable"],
+    GOOD + "checkers: &a [*a]": ["3 checkers.0 invalid-yaml"],
+    GOOD + "title: !!python/name:os.system x": ["3 title invalid-yaml"],
+    GOOD + "seed: 1\n\trate: 2": ["4  invalid-yaml"],
+    GOOD + "title: 'a": ["3  invalid-yaml"],
+    GOOD + "---\nseed: 1": ["3  invalid-yaml"],
+    "": ["0  missing-key"],
+    "# only words": ["0  missing-key"],
+    "just text": ["1  wrong-type"],
+    "- system": ["1  wrong-type"],
+    "a: \x00": ["1  invalid-yaml"],
 }
 
 
 @pytest.mark.parametrize("text", WRONG, ids=range(len(WRONG)))
-def test_mistake_is_named_with_its_line(tmp_path: Path, text: str) -> None:
-    assert mistakes(tmp_path, text) == WRONG[text]
+def test_issue_has_its_line_path_and_code(tmp_path: Path, text: str) -> None:
+    found = issues(tmp_path, text)
+    assert [f"{it.location.line} {it.path} {it.code}" for it in found] == WRONG[text]
+    assert {it.location.source for it in found} == {str(tmp_path / "x.yaml")}
+    assert not any("secret@" in str(it) for it in found)
+
+
+def test_issue_is_formatted_as_location_path_and_message(tmp_path: Path) -> None:
+    (issue,) = issues(tmp_path, GOOD + "time_limt: 1s")
+    assert str(issue) == f"{tmp_path}/x.yaml:3: time_limt: {issue.message}"
+    assert "'time_limit'" in issue.message
 
 
 @pytest.mark.parametrize(
@@ -265,12 +240,12 @@ OVERRIDES = {
     "workload={name: list, keys: 2}": {"workload": Named("list", {"keys": 2})},
     "time_limit=2m": {"time_limit": 120 * SECOND},
     "rate=5": {"rate": 5.0},
-    "require.ok=0": {"require": Require(ok=0)},
+    "thresholds.min_ok_ops=0": {"thresholds": Thresholds(min_ok_ops=0)},
     "expect.linearizable=invalid": {"expect": {"linearizable": "invalid"}},
     "nemesis.0.interval=2s": {"nemesis": (Named("kill", {"interval": "2s"}), Named("pause"))},
     "nemesis.1=partition": {"nemesis": (Named("kill"), Named("partition"))},
     "nemesis=[]": {"nemesis": ()},
-    "options.network.latency=1ms": {"options": {"network": {"latency": "1ms"}}},
+    "driver_options.network.latency=1ms": {"driver_options": {"network": {"latency": "1ms"}}},
     "title=": {},
 }
 
@@ -283,23 +258,22 @@ def test_override_changes_one_field(tmp_path: Path, change: str) -> None:
 
 
 WRONG_OVERRIDES = {
-    "zz=1": "--set zz=1: zz: unknown key; one of burst, checkers, concurrency",
-    "rate=fast": "--set rate=fast: rate: expected a number, got 'fast'",
-    "rate=[1": "--set rate=[1: rate: not a YAML value",
-    "rate": "--set rate: expected key=value",
-    "a..b=1": "--set a..b=1: expected key=value",
-    "seed.x=1": "--set seed.x=1: seed.x: seed is 3, which has nothing inside",
-    "nemesis.1.interval=2s": "--set nemesis.1.interval=2s: nemesis.1.interval: no entry '1' in "
-    "nemesis, which has 1 (from 0)",
-    "nemesis.x=kill": "--set nemesis.x=kill: nemesis.x: no entry 'x' in nemesis",
+    "zz=1": ("zz", "unknown-key"),
+    "rate=fast": ("rate", "wrong-type"),
+    "rate=[1": ("rate", "invalid-yaml"),
+    "rate": ("", "invalid-value"),
+    "a..b=1": ("", "invalid-value"),
+    "seed.x=1": ("seed.x", "unknown-key"),
+    "nemesis.1.interval=2s": ("nemesis.1.interval", "unknown-key"),
+    "nemesis.x=kill": ("nemesis.x", "unknown-key"),
 }
 
 
 @pytest.mark.parametrize("change", WRONG_OVERRIDES)
 def test_wrong_override_is_named_with_its_flag(tmp_path: Path, change: str) -> None:
-    said = mistakes(tmp_path, GOOD + "seed: 3\nnemesis: [kill]", change)
-    assert len(said) == 1
-    assert said[0].startswith(WRONG_OVERRIDES[change])
+    (issue,) = issues(tmp_path, GOOD + "seed: 3\nnemesis: [kill]", change)
+    assert str(issue.location) == f"--set {change}"
+    assert (issue.path, issue.code) == WRONG_OVERRIDES[change]
 
 
 def test_variables_are_put_in_before_types_are_told_but_not_in_a_title(

@@ -47,14 +47,14 @@ nodes: 1
 workload:
   operations:
     look: {get: /, headers: {Authorization: "Bearer ${TOKEN}"}}
-promises:
+properties:
   - nobody is known:
       always:
         {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", finds: nothing}
-logs: {never: ["${TOKEN}"]}
+logs: {forbid: ["${TOKEN}"]}
 nemesis: [{fault: exec, command: [sh, -c, 'echo "$0"; exit 1', "${TOKEN}"], at: 100ms}]
 time_limit: 300ms
-recovery: 100ms
+recovery_time: 100ms
 """
 
 
@@ -148,9 +148,9 @@ def test_a_secret_is_known_in_the_json_of_other_languages() -> None:
 
 def test_faults_and_patterns_keep_their_variables_in_a_smaller_plan() -> None:
     Path("p.yaml").write_text("""
-system: {command: [app], logs: {never: "${A}"}}
+system: {command: [app], logs: {forbid: "${A}"}}
 workload: register
-logs: {never: [panic], except: ["${B}"]}
+logs: {forbid: [panic], allow: ["${B}"]}
 nemesis:
   - kill
   - {fault: exec, command: [migrate, "${C}"]}

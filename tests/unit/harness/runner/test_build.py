@@ -132,16 +132,16 @@ def test_role_that_no_node_of_the_system_has_is_refused() -> None:
 
 def test_cost_of_a_message_that_the_system_does_not_have_is_refused() -> None:
     def wrong(system: str, **costs: Any) -> list[tuple[str, str]]:
-        return build.validate(replace(plan(system), costs=Costs(**costs)))
+        return build.validate(replace(plan(system), service_times=Costs(**costs)))
 
     known = "adopted, beat, reply, request, request/cas, request/read, request/write, state, write"
     assert wrong("toy", receive={"zzz": 1}, nodes={"n9": 2.0}) == [
-        ("costs.zzz", f"'toy' has no such message: Known: {known}, written"),
-        ("costs.nodes.n9", "there is no node 'n9': one of n1, n2, n3"),
+        ("service_times.zzz", f"'toy' has no such message: Known: {known}, written"),
+        ("service_times.nodes.n9", "there is no node 'n9': one of n1, n2, n3"),
     ]
     assert wrong("toy", receive={"request/raed": 1}, send={"reply": 1}) == [
         (
-            "costs.request/raed",
+            "service_times.request/raed",
             "'toy' has no such message: did you mean 'request/read'? Known: request/read, "
             "request/write, request/cas, request, adopted, beat, reply, state, write, written",
         )
@@ -151,7 +151,7 @@ def test_cost_of_a_message_that_the_system_does_not_have_is_refused() -> None:
     assert said.count(",") == 11 and " more" in said
     assert "getdata" not in said  # of the service inside it, whose messages come last
     assert wrong("toy", nodes={"n1": 2.0}) == [
-        ("costs.nodes", "no message has a cost that could be multiplied")
+        ("service_times.nodes", "no message has a cost that could be multiplied")
     ]
     assert wrong("craq", receive={"request/read": 1, "Request/getdata": 1, "append": 1}) == []
     assert wrong("zookeeper", receive={"request/getdata": 1, "forward/multi": 1}) == []
@@ -168,19 +168,21 @@ def test_simulator_has_no_hosts() -> None:
 
 def test_packet_filter_needs_addresses() -> None:
     faults = (Named("partition"), Named("packet", {"loss": 0.1}), Named("packet"))
-    asked = replace(plan("toy"), driver=DriverMode.LIVE, options={"fabric": "nft"}, nemesis=faults)
+    asked = replace(
+        plan("toy"), driver=DriverMode.LIVE, driver_options={"fabric": "nft"}, nemesis=faults
+    )
     assert build.validate(asked) == [
         (
-            "options.fabric",
+            "driver_options.fabric",
             "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`",
         )
     ]
     assert build.validate(replace(asked, hosts="namespaces")) == []  # the hosts may have netem
-    assert build.validate(replace(asked, hosts="namespaces", options={})) == []
+    assert build.validate(replace(asked, hosts="namespaces", driver_options={})) == []
 
 
 def test_live_run_has_no_costs() -> None:
-    asked = replace(plan("toy"), driver=DriverMode.LIVE, costs=Costs({"request": 1}))
+    asked = replace(plan("toy"), driver=DriverMode.LIVE, service_times=Costs({"request": 1}))
     assert [field for field, _ in build.validate(asked)] == ["costs"]
 
 
@@ -309,7 +311,7 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     (tmp_path / "counted.yaml").write_text(
         "{system: 'counted:system', workload: 'counted:workload', checkers: ['counted:checker'],"
         " nemesis: {fault: pause, at: 1s, duration: 1s}, nodes: 1, time_limit: 3s, rate: 50,"
-        " require: {during_faults: 0}}"
+        " thresholds: {min_ok_ops_during_faults: 0}}"
     )
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))

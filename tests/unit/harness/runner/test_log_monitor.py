@@ -103,7 +103,7 @@ def test_a_whole_line_that_may_be_a_failure_and_cannot_be_read_is_told(tmp_path:
 def test_a_forbidden_line_counts_unless_it_is_excepted_or_comes_after_the_end(
     tmp_path: Path,
 ) -> None:
-    listener = listening(tmp_path, Logs(never=("^panic", "refused"), but=("no space",)))
+    listener = listening(tmp_path, Logs(forbid=("^panic", "refused"), allow=("no space",)))
     log = tmp_path / "n1" / "node.log"
     append(log, "don't panic\npanic: no space left\n")
     listener.look(5)
@@ -126,7 +126,7 @@ def test_a_forbidden_line_counts_unless_it_is_excepted_or_comes_after_the_end(
 def test_a_log_that_was_emptied_does_not_pass_and_what_follows_is_still_searched(
     tmp_path: Path,
 ) -> None:
-    listener = listening(tmp_path, Logs(never=("panic", "oops")))
+    listener = listening(tmp_path, Logs(forbid=("panic", "oops")))
     log = tmp_path / "n1" / "node.log"
     log.write_text("starting\nserving\npanic: nil\n")
     listener.look(5)
@@ -149,9 +149,9 @@ def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
             "workload": "register",
             "time_limit": "1s",
             "rate": 50,
-            "recovery": "1s",
+            "recovery_time": "1s",
         },
-        ["logs.never=[role=leader]"],
+        ["logs.forbid=[role=leader]"],
     )
     started = datetime.now(UTC)
     assert run_plan(plan, RunOptions(started=started)).failure == (
@@ -168,13 +168,13 @@ def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
 
 
 SERVICES = """
-logs: {never: all, except: fine}
+logs: {forbid: all, allow: fine}
 system:
-  logs: {never: [system]}
+  logs: {forbid: [system]}
   services:
-    api: {command: [sh, "{client}"], nodes: 2, logs: {never: [api]}}
-    migrate: {command: [sh], once: true, logs: {never: [job]}}
-    cache: {redis: {logs: {known: false, never: [cache]}}}
+    api: {command: [sh, "{client}"], nodes: 2, logs: {forbid: [api]}}
+    migrate: {command: [sh], once: true, logs: {forbid: [job]}}
+    cache: {redis: {logs: {builtin_patterns: false, forbid: [cache]}}}
     db: redis
 workload: {operations: {get: {get: /, at: api}}}
 """
@@ -197,25 +197,28 @@ def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_p
     }
     assert known
     for node, patterns in more.items():
-        assert (rules[node].never, rules[node].but) == (("all", "system", *patterns), ("fine",))
+        assert (rules[node].forbid, rules[node].allow) == (("all", "system", *patterns), ("fine",))
 
 
 @pytest.mark.parametrize(
     ("wrong", "mistake"),
     [
-        ("never: ['a(']", "6: system.services.api.logs.never.0: 'a(' is not a regular expression"),
-        ("nevr: [api]", "6: system.services.api.logs.nevr: unknown key; "),
-        ("never: ['']", "6: system.services.api.logs.never.0: an empty pattern"),
+        (
+            "forbid: ['a(']",
+            "6: system.services.api.logs.forbid.0: 'a(' is not a regular expression",
+        ),
+        ("nevr: [api]", "6: system.services.api.logs.nevr: unknown key"),
+        ("forbid: ['']", "6: system.services.api.logs.forbid.0: an empty pattern"),
     ],
 )
 def test_a_mistake_in_a_pattern_is_told_with_its_line(
     wrong: str, mistake: str, tmp_path: Path
 ) -> None:
     file = tmp_path / "plan.yaml"
-    file.write_text(SERVICES.replace("never: [api]", wrong))
+    file.write_text(SERVICES.replace("forbid: [api]", wrong))
     with pytest.raises(PlanError) as raised:
         build.load_plan(file)
-    [told] = raised.value.mistakes
+    [told] = map(str, raised.value.issues)
     assert told.startswith(f"{file}:{mistake}")
 
 

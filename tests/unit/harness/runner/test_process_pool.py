@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.errors import InfrastructureError, PlanError, UserError
+from weaklink.harness.base.errors import InfrastructureError, PlanError, SourceLocation, UserError
 from weaklink.harness.cli.execution import Hands
 from weaklink.harness.runner.process_pool import carry_out
 
@@ -23,7 +23,7 @@ def handled(word: str) -> str:
     if word == "hangs":
         time.sleep(600)
     if word == "is wrong":
-        raise PlanError(["x.yaml:1: a", "x.yaml:2: b"])
+        raise PlanError.at(SourceLocation("x.yaml", 1), "a", "invalid-yaml")
     if word.startswith("/"):
         try:
             Path(word, "begun").touch()
@@ -49,7 +49,7 @@ def test_each_piece_comes_back_with_what_came_of_it() -> None:
 def test_a_mistake_is_raised_as_it_was() -> None:
     with pytest.raises(PlanError) as wrong:
         list(carry_out(handled, ["a", "is wrong"], 1))
-    assert wrong.value.mistakes == ("x.yaml:1: a", "x.yaml:2: b")
+    assert wrong.value.issues == ((("x.yaml", 1), "", "a", "invalid-yaml"),)
 
 
 def test_whoever_leaves_stops_all_which_heal(tmp_path: Path) -> None:

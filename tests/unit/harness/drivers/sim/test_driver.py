@@ -282,7 +282,7 @@ def test_clocks_drift_apart_within_the_bound_and_the_same_in_every_run(
     "words", [{"latency": "5 parsecs"}, {"fsync": []}, {"check_every": "x"}, {"drift": 1}]
 )
 def test_bad_option_is_the_users_mistake_and_is_named(words: dict[str, Any]) -> None:
-    with pytest.raises(UserError, match=f"options.{next(iter(words))}: "):
+    with pytest.raises(UserError, match=f"driver_options.{next(iter(words))}: "):
         told(lambda: iter(()), options=words)  # type: ignore[arg-type, return-value]
 
 

@@ -12,7 +12,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
 COPIES = {"fault": "packet", "targets": "all", "duplicate": 0.5, "at": "1s", "duration": "100ms"}
-PLAN = {"system": "toy", "workload": "register", "time_limit": "2s", "rate": 50, "recovery": 0}
+PLAN = {"system": "toy", "workload": "register", "time_limit": "2s", "rate": 50, "recovery_time": 0}
 
 
 def late_times(**changes: Any) -> list[int]:
@@ -24,6 +24,6 @@ def late_times(**changes: Any) -> list[int]:
 
 def test_a_fault_less_leaves_later_messages_as_they_were() -> None:
     steady = {"reseed": "25ms"}
-    assert late_times(nemesis=[COPIES], options=steady) == late_times(options=steady)
+    assert late_times(nemesis=[COPIES], driver_options=steady) == late_times(driver_options=steady)
     assert late_times(nemesis=[COPIES]) != late_times()
-    assert late_times(options=steady, seed=1) != late_times(options=steady)
+    assert late_times(driver_options=steady, seed=1) != late_times(driver_options=steady)

@@ -27,7 +27,13 @@ FORGETS = {
 
 
 def ran(folder: Path, **words: Any) -> RunResult:
-    plan = {"workload": "register", "time_limit": "1.5s", "recovery": "0s", "rate": 20, **words}
+    plan = {
+        "workload": "register",
+        "time_limit": "1.5s",
+        "recovery_time": "0s",
+        "rate": 20,
+        **words,
+    }
     return run.run_plan(load_plan(plan), RunOptions(results=folder))
 
 

@@ -1,0 +1,96 @@
+"""Derive the system that runs from the `system` that a plan describes.
+
+The two differ in two ways. `logs` sections say how a run is checked, so they are not passed to the
+system. A single program or database runs as one service if the plan has properties or custom
+operations, because only `services` can execute those requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from weaklink.harness.base.options import (
+    OptionError,
+    OptionErrors,
+    OptionPath,
+    convert_options,
+)
+from weaklink.harness.contracts.system import is_own
+from weaklink.harness.plan.schema import (
+    DEFAULT_SERVICE,
+    OPERATIONS,
+    PROGRAM,
+    SERVICES,
+    Logs,
+    Named,
+    Plan,
+)
+from weaklink.systems import DATABASES
+
+
+def runs_as_service(plan: Plan) -> bool:
+    """Return whether the plan's single program or database runs as the service DEFAULT_SERVICE."""
+    is_single = plan.system.name in DATABASES and plan.system.name != SERVICES
+    return is_single and bool(plan.properties or plan.workload.name == OPERATIONS)
+
+
+def effective_system(plan: Plan) -> Named:
+    """Return the name and options of the system to build."""
+    name, options = plan.system.name, plan.system.options
+    for path, _ in _log_sections(plan.system):
+        options = _without(options, path)
+    if not runs_as_service(plan):
+        return Named(name, options)
+    options = {**options, "nodes": plan.nodes}
+    service = options if name == PROGRAM else {name: options}
+    return Named(SERVICES, {"services": {DEFAULT_SERVICE: service}})
+
+
+def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
+    """Translate a path inside the effective system to the path that the plan has."""
+    if not runs_as_service(plan) or path[:3] != ("system", "services", DEFAULT_SERVICE):
+        return path
+    inner = path[4:] if path[3:4] == (plan.system.name,) else path[3:]
+    return ("nodes",) if inner == ("nodes",) else ("system", *inner)
+
+
+def log_rules(plan: Plan) -> Logs:
+    """Combine the plan's `logs` with those of its system and services.
+
+    Raises:
+        OptionErrors: If a section is invalid. The paths are relative to the system.
+    """
+    combined, errors = plan.logs, list[OptionError]()
+    for path, data in _log_sections(plan.system):
+        try:
+            rules = Logs() if data is None else convert_options(Logs, data)
+        except OptionErrors as error:
+            errors += error.under(*path).errors
+        else:
+            combined += Logs(services={path[1]: rules}) if path[0] == "services" else rules
+    if errors:
+        raise OptionErrors(errors)
+    return combined
+
+
+def _log_sections(system: Named) -> Iterator[tuple[tuple[str, ...], Any]]:
+    """Yield each `logs` section of a built-in system with its path."""
+    if is_own(system.name):
+        return
+    holders: list[tuple[tuple[str, ...], Any]] = [((), system.options)]
+    services = system.options.get("services")
+    for name, service in services.items() if isinstance(services, Mapping) else ():
+        holders.append((("services", name), service))
+        if isinstance(service, Mapping) and "command" not in service:  # A database, under its key.
+            holders += [(("services", name, k), v) for k, v in service.items() if k in DATABASES]
+    for path, holder in holders:
+        if isinstance(holder, Mapping) and "logs" in holder:
+            yield (*path, "logs"), holder["logs"]
+
+
+def _without(options: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
+    first, rest = path[0], path[1:]
+    if rest:
+        return {**options, first: _without(options[first], rest)}
+    return {key: value for key, value in options.items() if key != first}
