@@ -52,6 +52,12 @@ _DRIVERS: tuple[RenameRule, ...] = ()
 _SYSTEMS: tuple[RenameRule, ...] = ()
 
 
+# Options of the built-in databases.
+_DATABASES: tuple[RenameRule, ...] = (
+    RenamedKey(Scope.SYSTEM, "patience", "lock_timeout", only=("etcd",)),
+)
+
+
 # Names and options of workloads.
 _WORKLOADS: tuple[RenameRule, ...] = ()
 
@@ -77,4 +83,4 @@ _FAULTS: tuple[RenameRule, ...] = (
 )
 
 
-RENAMES = (*_TOP_LEVEL, *_DRIVERS, *_SYSTEMS, *_WORKLOADS, *_FAULTS)
+RENAMES = (*_TOP_LEVEL, *_DRIVERS, *_SYSTEMS, *_DATABASES, *_WORKLOADS, *_FAULTS)

@@ -12,7 +12,7 @@ The client's user has a password, new for each run, in files that nobody else ca
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -34,6 +34,7 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.drivers.live.hosts.probe import GALERA
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
+from weaklink.systems.external.database_options import GaleraOptions
 
 WORDS = sql.Words(
     text="mediumtext",
@@ -64,12 +65,10 @@ exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 
 
 class Galera(sql.SqlDatabase):
-    """A cluster. `isolation` is that of every transaction; `settings` are any of MariaDB's own,
-    such as {innodb_snapshot_isolation: on, wsrep_sync_wait: 15}."""
+    """A MariaDB Galera cluster."""
 
     name = "galera"
     words = WORDS
-    levels = ("read uncommitted", "read committed", "repeatable read", "serializable")
     capabilities = ExternalCapabilities(reads_anywhere=True)
     node_settings = NodeSettings(
         requirements=(
@@ -89,17 +88,10 @@ class Galera(sql.SqlDatabase):
     client_settings = ClientSettings(library=ClientLibrary("asyncmy", "asyncmy"))
 
     def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        isolation: str = "repeatable read",
-        settings: Mapping[str, Any] | None = None,
-        setup: Sequence[str] = (),
-        timeout: str | float = "3s",
+        self, nodes: int | Sequence[NodeId] = 3, options: GaleraOptions = GaleraOptions()
     ) -> None:
-        super().__init__(
-            nodes, isolation=isolation, settings=settings, setup=setup, timeout=timeout
-        )
+        super().__init__(nodes, options)
+        self._isolation = options.isolation
         self._begun: set[NodeId] = set()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:

@@ -10,12 +10,13 @@ first. What comes of each error is in docs/reference/databases.md.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.external_system import (
     GO_BUGS,
     GO_CLOCK,
@@ -35,15 +36,14 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database_options import NATS_DEFAULT_SYNC_INTERVAL, NatsOptions
 
 STREAM = "weaklink"
-DEFAULT = "2m"  # NATS's own sync_interval
 AGAIN = (0.5, 0.5, 0.5)  # seconds until a stream that is not found is asked for again
 
 
 class Nats(ExternalSystem):
-    """A cluster of NATS servers with JetStream. `sync_interval`: 2m (NATS's own default) or another
-    duration, or always."""
+    """A cluster of NATS servers with JetStream."""
 
     name = "nats"
     supports = frozenset({"add", "elements"})
@@ -59,17 +59,11 @@ class Nats(ExternalSystem):
     client_settings = ClientSettings(library=ClientLibrary("nats", "nats-py"))
 
     def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        sync_interval: str = DEFAULT,
-        timeout: str | float = "3s",
+        self, nodes: int | Sequence[NodeId] = 3, options: NatsOptions = NatsOptions()
     ) -> None:
         super().__init__(nodes)
-        if sync_interval != "always":
-            interval(sync_interval)
-        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
-        self._sync = sync_interval
+        self.client_settings = replace(self.client_settings, timeout=options.timeout)
+        self._sync = options.sync_interval
 
     def url(self, node: NodeAddress) -> str:
         """That of a server."""
@@ -80,7 +74,7 @@ class Nats(ExternalSystem):
         routes = ", ".join(f"nats://{place.at('cluster')}" for place in addresses.values())
         listen = f"listen: {node.at('cluster')}, routes: [{routes}]"
         # Servers before 2.10 do not know the word: to them it is always 2m.
-        sync = "" if self._sync == DEFAULT else f", sync_interval: {self._sync}"
+        sync = "" if self._sync == NATS_DEFAULT_SYNC_INTERVAL else f", sync_interval: {self._sync}"
         lines = [
             f"server_name: {node.name}",
             f"listen: {node.at('client')}",

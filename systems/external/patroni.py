@@ -7,9 +7,8 @@ All else is as in postgres.py.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
-from typing import Any
 
 from msgspec import json
 from msgspec.structs import replace
@@ -26,6 +25,7 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
+from weaklink.systems.external.database_options import PatroniOptions
 from weaklink.systems.external.postgres import (
     LINES,
     SAME_VERSION,
@@ -37,8 +37,7 @@ from weaklink.systems.external.postgres import (
 
 
 class Patroni(Postgres):
-    """A primary and its standbys. `dynamic` is Patroni's own dynamic configuration, such as
-    {synchronous_mode: on}; `settings` are PostgreSQL's."""
+    """A PostgreSQL primary with standbys, managed by Patroni."""
 
     name = "patroni"
     capabilities = ExternalCapabilities(
@@ -58,19 +57,10 @@ class Patroni(Postgres):
     )
 
     def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        dynamic: Mapping[str, Any] | None = None,
-        isolation: str = "read committed",
-        settings: Mapping[str, Any] | None = None,
-        setup: Sequence[str] = (),
-        timeout: str | float = "3s",
+        self, nodes: int | Sequence[NodeId] = 3, options: PatroniOptions = PatroniOptions()
     ) -> None:
-        super().__init__(
-            nodes, isolation=isolation, settings=settings, setup=setup, timeout=timeout
-        )
-        self._dynamic = dynamic or {}
+        super().__init__(nodes, options)
+        self._dynamic = options.dynamic
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start a node's Patroni, which starts its PostgreSQL."""

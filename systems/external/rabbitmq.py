@@ -21,12 +21,13 @@ import contextlib
 import logging
 import struct
 import warnings
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec import UNSET, json
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.external_system import (
     ClientLibrary,
     ClientSettings,
@@ -44,11 +45,10 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database_options import RabbitMQOptions
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # that on the path wants a user of its own
 USER = "weaklink"
-QUEUES = ("quorum", "classic", "mirrored")
-PARTITIONS = ("ignore", "autoheal", "pause_minority")
 LIBRARIES = ("aio_pika", "aiormq")  # what they log is in the outcomes, too
 CLOSING = 0.5  # seconds for a connection to say goodbye: it may be cut off
 
@@ -65,8 +65,7 @@ exec "$0"
 
 
 class RabbitMQ(ExternalSystem):
-    """Brokers with queues of one kind. `partitions`: what they do when they cannot reach one
-    another (cluster_partition_handling); `tick`: seconds until a silent one counts as down."""
+    """A cluster of RabbitMQ brokers whose queues all have the same type."""
 
     name = "rabbitmq"
     supports = frozenset({"enqueue", "dequeue", "drain"})
@@ -83,22 +82,11 @@ class RabbitMQ(ExternalSystem):
     )
 
     def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        queue: str = "quorum",
-        partitions: str = "ignore",
-        timeout: str | float = "3s",
-        tick: int = 5,
+        self, nodes: int | Sequence[NodeId] = 3, options: RabbitMQOptions = RabbitMQOptions()
     ) -> None:
-        if queue not in QUEUES:
-            raise ValueError(f"queue: expected one of {', '.join(QUEUES)}, got {queue!r}")
-        if partitions not in PARTITIONS:
-            known = ", ".join(PARTITIONS)
-            raise ValueError(f"partitions: expected one of {known}, got {partitions!r}")
         super().__init__(nodes)
-        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
-        self._queue, self._partitions, self._tick = queue, partitions, tick
+        self.options = options
+        self.client_settings = replace(self.client_settings, timeout=options.timeout)
         self._password = self._cookie = secret()
         self._up: set[NodeId] = set()  # who has answered, in a cluster that begins
         for library in LIBRARIES:
@@ -118,7 +106,8 @@ class RabbitMQ(ExternalSystem):
         interface = node.address.replace(".", ",")
         erlang = (
             "-start_epmd false "  # a second one would share the port of the first
-            f"-kernel inet_dist_use_interface {{{interface}}} -kernel net_ticktime {self._tick} "
+            f"-kernel inet_dist_use_interface {{{interface}}} "
+            f"-kernel net_ticktime {self.options.tick} "
             "+S 2:2 +sbwt none"  # schedulers that do not spin while they wait
         )
         return LaunchSpec(
@@ -153,7 +142,7 @@ class RabbitMQ(ExternalSystem):
             "log.console.use_colors = off",
             "log.file = false",
             f"load_definitions = {folder}/definitions.json",
-            f"cluster_partition_handling = {self._partitions}",
+            f"cluster_partition_handling = {self.options.partitions}",
             "cluster_formation.peer_discovery_backend = classic_config",
             "vm_memory_high_watermark.absolute = 512MB",
             "disk_free_limit.absolute = 50MB",
@@ -182,7 +171,7 @@ class RabbitMQ(ExternalSystem):
             "vhosts": [{"name": "/"}],
             "users": [{"name": USER, "password": self._password, "tags": ""}],
             "permissions": [{"user": USER, "vhost": "/", **allowed}],
-            "policies": [mirrors] if self._queue == "mirrored" else [],
+            "policies": [mirrors] if self.options.queue == "mirrored" else [],
         }
         return json.encode(definitions).decode()
 
@@ -224,7 +213,7 @@ class RabbitMQ(ExternalSystem):
 
     async def declared(self, channel: Any, name: str) -> Any:
         """A queue, which is made where it is not there."""
-        kind = {"x-queue-type": "quorum"} if self._queue == "quorum" else {}
+        kind = {"x-queue-type": "quorum"} if self.options.queue == "quorum" else {}
         return await channel.declare_queue(name, durable=True, arguments=kind)
 
 
@@ -254,7 +243,7 @@ class RabbitClient:
         from aio_pika.exceptions import CONNECTION_EXCEPTIONS
 
         try:
-            queue = await self._queue(f"q{op.key}")
+            queue = await self.options.queue(f"q{op.key}")
         except CONNECTION_EXCEPTIONS as error:
             return fail(op, ["unavailable", error_text(error)])
         try:

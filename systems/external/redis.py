@@ -27,7 +27,8 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, interval
+from weaklink.harness.base.durations import MS
+from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import (
     ClientLibrary,
     ClientSettings,
@@ -50,10 +51,10 @@ from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.system import managers_beside
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database_options import RedisOptions
 
 GROUP = "weaklink"  # what sentinels call the primary and its replicas
 PRIMARY = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", GROUP)
-FSYNC = ("always", "everysec", "no")
 CAS = """local now = redis.call('GET', KEYS[1])
 if (now or '') ~= ARGV[1] then return {0, now or ''} end
 redis.call('SET', KEYS[1], ARGV[2])
@@ -69,8 +70,7 @@ DEFINITE = {  # first words of the server's errors that say that nothing was don
 
 
 class Redis(ExternalSystem):
-    """A primary, its replicas and `sentinels`, a majority of which must agree that it is down,
-    having heard nothing for `down_after`. `fsync`: when the append-only file is synced."""
+    """A Redis primary with replicas, and sentinels that fail over by majority."""
 
     name = "redis"
     supports = frozenset({"read", "write", "cas", "add", "elements"})
@@ -88,38 +88,34 @@ class Redis(ExternalSystem):
     client_settings = ClientSettings(library=ClientLibrary("redis", "redis"))
 
     def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        sentinels: int | None = None,
-        timeout: str | float = "1s",
-        down_after: str | float = "1s",
-        failover_timeout: str | float = "5s",
-        fsync: str = "everysec",
-        min_replicas: int = 0,
-        lag: int = 10,
+        self, nodes: int | Sequence[NodeId] = 3, options: RedisOptions = RedisOptions()
     ) -> None:
-        if fsync not in FSYNC:
-            raise ValueError(f"fsync: expected one of {', '.join(FSYNC)}, got {fsync!r}")
         super().__init__(nodes)
-        if sentinels is None:  # who has no replica has nobody to elect
-            sentinels = 3 if len(self.nodes) > 1 else 0
-        if sentinels < 1 < len(self.nodes) or sentinels < 0:
-            raise ValueError(f"sentinels: expected one or more, got {sentinels}")
+        has_replicas = len(self.nodes) > 1
+        sentinels = options.sentinels
+        if sentinels is None:
+            sentinels = 3 if has_replicas else 0
+        if has_replicas and not sentinels:
+            message = "expected at least 1 when there are replicas, got 0"
+            raise OptionError(("sentinels",), message, OptionCode.OUT_OF_RANGE)
+        self.managers = managers_beside(self.nodes, sentinels)
         excluded = {}
-        if fsync != "always":
-            why = f"with `appendfsync {fsync}` a write may be acknowledged that is in memory alone"
-            excluded["kill"] = why
+        if options.fsync != "always":
+            setting = f"`appendfsync {options.fsync}`"
+            excluded["kill"] = f"with {setting} a write may be acknowledged that is in memory alone"
         if sentinels:
             excluded["restart"] = "a primary that is back at once may have been replaced already"
-        self.managers = managers_beside(self.nodes, sentinels)
-        simulation = SimulationSupport.NONE if self.managers else SimulationSupport.NATIVE_SERVER
+        simulation = SimulationSupport.NONE if sentinels else SimulationSupport.NATIVE_SERVER
         self.capabilities = ExternalCapabilities(excluded_faults=excluded, simulation=simulation)
-        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
-        self._waits = interval(down_after) // MS, interval(failover_timeout) // MS
+        self.client_settings = replace(self.client_settings, timeout=options.timeout)
+        self._waits = options.down_after // MS, options.failover_timeout // MS
         self._settings = [
-            *("appendonly yes", f"appendfsync {fsync}", 'save ""', "repl-diskless-sync-delay 0"),
-            *(f"min-replicas-to-write {min_replicas}", f"min-replicas-max-lag {lag}"),
+            "appendonly yes",
+            f"appendfsync {options.fsync}",
+            'save ""',
+            "repl-diskless-sync-delay 0",
+            f"min-replicas-to-write {options.min_replicas}",
+            f"min-replicas-max-lag {options.lag}",
         ]
         self._places: NodeAddresses = {}
         self._password = secret()

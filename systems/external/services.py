@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import interval
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, nearest
+from weaklink.harness.base.options import OptionErrors, convert_options, options_type
 from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -124,6 +125,8 @@ class Services(ExternalSystem):
         for name, spec in given.items():
             try:
                 self._parts[name] = _made(names[name], words, spec)
+            except OptionErrors as error:
+                raise error.under("services", name) from None
             except (TypeError, ValueError) as error:
                 raise ValueError(f"services.{name}.{error}") from None
         self.services = {
@@ -428,14 +431,21 @@ def _made(
 ) -> ExternalSystem:
     """A service. Raises ValueError that begins with the option."""
     kind = spec.pop("database", "")
-    make: Any = own(DATABASES[kind]) if kind else Program
-    taken = signature(make).parameters.keys() - {"nodes"}
+    if kind:
+        make = own(DATABASES[kind])
+        if (cls := options_type(make)) is None:
+            raise ValueError(f"{kind}: not a database")
+        try:
+            database: ExternalSystem = make(nodes, convert_options(cls, spec))
+        except OptionErrors as error:
+            raise error.under(kind) from None
+        return database
+    taken = signature(Program).parameters.keys() - {"nodes"}
     for option in spec:
         if option not in taken:
             known = {*taken, "nodes", "depends_on", "once"}
             raise ValueError(f"{option}: unknown key: {nearest(str(option), known)}")
-    built: ExternalSystem = make(nodes=nodes, **spec) if kind else Part(nodes, words, **spec)
-    return built
+    return Part(nodes, words, **spec)
 
 
 def _words(

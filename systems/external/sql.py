@@ -23,7 +23,6 @@ from typing import Any, Protocol
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import interval
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     NodeAddress,
@@ -33,6 +32,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database_options import SqlOptions
 
 READS = frozenset({"read", "elements", "r"})  # operations and parts of them that change nothing
 CONNECTING = 1  # seconds
@@ -126,33 +126,24 @@ class Session(Protocol):
 
 
 class SqlDatabase(ExternalSystem):
-    """A database that speaks SQL. `isolation` is that of every transaction, one of its `levels`;
-    `settings` are any of its own; `setup` are statements that run once, before anybody else comes.
-    Its users' password is new for each run. `words` make the `tables` of our own operations, which
-    a system that is asked in other words does without."""
+    """Base class of the SQL databases. The users' password is generated for each run.
+
+    Attributes:
+        words: The SQL dialect.
+        tables: The statements that create the tables of the built-in operations. Empty if the plan
+            defines its own operations.
+    """
 
     supports = frozenset({"read", "write", "cas", "add", "elements", "txn"})
-    levels: tuple[str, ...]
     words: Words
 
-    def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        isolation: str = "read committed",
-        settings: Mapping[str, Any] | None = None,
-        setup: Sequence[str] = (),
-        timeout: str | float = "3s",
-    ) -> None:
-        if isolation not in self.levels:
-            levels = ", ".join(self.levels)
-            raise ValueError(f"isolation: expected one of {levels}, got {isolation!r}")
+    def __init__(self, nodes: int | Sequence[NodeId], options: SqlOptions) -> None:
         super().__init__(nodes)
-        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
-        self._isolation, self._settings = isolation, written(settings or {})
+        self.client_settings = replace(self.client_settings, timeout=options.timeout)
+        self._settings = written(options.settings)
         self._password = secret()
         self.tables = self.words.tables()
-        self._setup = [setup] if isinstance(setup, str) else list(setup)
+        self._setup = list(options.setup)
 
     async def prepare(self, session: Session) -> None:
         """Run what is left of the setup. Raises Failed."""
@@ -269,8 +260,6 @@ def written(settings: Mapping[str, Any]) -> dict[str, str]:
     >>> written({"synchronous_commit": False, "port": 1})
     {'synchronous_commit': 'off', 'port': '1'}
     """
-    if not isinstance(settings, Mapping):
-        raise ValueError(f"settings: expected a mapping such as {{fsync: off}}, got {settings!r}")
     switch = {True: "on", False: "off"}
     return {
         name: switch[value] if isinstance(value, bool) else str(value)

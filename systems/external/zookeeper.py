@@ -17,13 +17,13 @@ What comes of each error of kazoo is in docs/reference/databases.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from msgspec import UNSET, json
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.external_system import (
     ClientLibrary,
     ClientSettings,
@@ -41,11 +41,11 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
+from weaklink.systems.external.database_options import ZooKeeperServerOptions
 
 if TYPE_CHECKING:
     from weaklink.systems.external.kazoo_session import Reply, Session
 
-READ_MODES = ("plain", "local", "sync")
 ANY = -1  # any version
 READS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
 CODES = {
@@ -66,9 +66,7 @@ Running = Generator[Any, Any, Op]
 
 
 class ZooKeeper(ExternalSystem):
-    """An ensemble. `read_mode` of registers: plain (or local), or sync. `session_timeout` must be
-    2 to 20 times the server's `tick`, or the server makes it so. `snapshot_every` is its
-    snapCount."""
+    """An Apache ZooKeeper ensemble."""
 
     name = "zookeeper-server"
     supports = READS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
@@ -98,32 +96,20 @@ class ZooKeeper(ExternalSystem):
 
     def __init__(
         self,
-        nodes: int = 3,
-        *,
-        read_mode: str = "plain",
-        timeout: str | float = "2s",
-        session_timeout: str | float = "6s",
-        tick: str | float = "500ms",
-        snapshot_every: int = 100_000,
+        nodes: int | Sequence[NodeId] = 3,
+        options: ZooKeeperServerOptions = ZooKeeperServerOptions(),
     ) -> None:
-        if read_mode not in READ_MODES:
-            modes = ", ".join(READ_MODES)
-            raise ValueError(f"read_mode: expected one of {modes}, got {read_mode!r}")
-        if snapshot_every < 2:
-            raise ValueError(f"snapshot_every: expected two entries or more, got {snapshot_every}")
         super().__init__(nodes)
-        self._snapshot_every = snapshot_every
-        self.syncs = read_mode == "sync"
-        self.client_settings = replace(self.client_settings, timeout=interval(timeout))
-        self.session = interval(session_timeout)
-        self._tick = interval(tick)
+        self.options = options
+        self.syncs = options.read_mode == "sync"
+        self.client_settings = replace(self.client_settings, timeout=options.timeout)
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """How to start a server, with its configuration and the number by which the others know
         it."""
         lines = [
-            f"tickTime={self._tick // 1_000_000}",
-            f"snapCount={self._snapshot_every}",
+            f"tickTime={self.options.tick // MS}",
+            f"snapCount={self.options.snapshot_every}",
             *("initLimit=10", "syncLimit=4", f"dataDir={directory}/data"),
             *("admin.enableServer=false", "4lw.commands.whitelist=*", "maxClientCnxns=0"),
             *(f"clientPort={node.ports['client']}", f"clientPortAddress={node.address}"),
@@ -194,7 +180,7 @@ class ZooKeeperClient:
     def _open(self) -> Session:
         from weaklink.systems.external.kazoo_session import Session
 
-        return Session(self._hosts, self._database.session / SECOND, self._seen)
+        return Session(self._hosts, self._database.options.session_timeout / SECOND, self._seen)
 
     async def invoke(self, op: Op) -> Op:
         """One operation; its outcome by the table of docs/reference/databases.md."""

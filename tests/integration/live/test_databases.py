@@ -18,7 +18,6 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.cli.commands.report import judge_again
-from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import (
     Answered,
@@ -43,6 +42,7 @@ from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.systems.external.database_options import NatsOptions
 from weaklink.systems.external.etcd import Etcd
 from weaklink.systems.external.nats import Nats
 
@@ -278,16 +278,11 @@ def test_database_that_leaves_something_out_is_a_mistake_that_names_it(
     assert mistake[0] == "system" and "launch" in mistake[1] and "open_client" in mistake[1]
 
 
-def test_options_of_a_database_are_read_as_any() -> None:
-    with pytest.raises(Exception, match="read_mode: expected one of strong"):
-        build.system(SystemSpec("etcd", 3, {"read_mode": "fresh"}))
-
-
 def test_old_nats_server_is_told_nothing_that_it_does_not_know() -> None:
     me = NodeAddress("n1", "127.0.0.1", Nats.node_settings.ports)
 
     def told(**options: str) -> bool:
-        files = Nats(1, **options).launch(me, {"n1": me}, "").files
+        files = Nats(1, NatsOptions(**options)).launch(me, {"n1": me}, "").files
         return "sync_interval" in files["nats.conf"]
 
     assert (told(), told(sync_interval="2m"), told(sync_interval="always")) == (False, False, True)

@@ -86,7 +86,7 @@ def test_program_alone_is_a_service_where_it_is_asked_in_own_words() -> None:
     ("service", "wrong"),
     [
         ({"api": {"comand": ["x"]}}, "system.services.api: .*'command'"),
-        ({"api": {"postgres": {"nods": 1}}}, "system.services.api.nods: unknown key: .*'nodes'"),
+        ({"api": {"postgres": {"nods": 1}}}, "system.services.api.postgres.nods: unknown key"),
         ({"api": {"command": ["x", "{dbb}"]}}, "system.services.api.command: {dbb} is not known"),
         ({"api": {**API, "depends_on": "dbb"}}, "depends_on: there is no 'dbb': .*'db'"),
         ({"db": {"postgres": {}, "depends_on": "api"}}, "each waits for the next: "),

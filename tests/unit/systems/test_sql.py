@@ -10,6 +10,7 @@ import pytest
 
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
 from weaklink.systems.external import galera, postgres
+from weaklink.systems.external.database_options import GaleraOptions
 from weaklink.systems.external.sql import Failed, SqlClient
 
 
@@ -84,6 +85,9 @@ def test_errors_of_galera_that_say_that_nothing_was_done() -> None:
 
 
 def test_percent_sign_in_a_setup_stands_for_no_value() -> None:
-    database, connection = galera.Galera(setup=["select(5%2)"]), Connection()
+    database, connection = (
+        galera.Galera(options=GaleraOptions(setup=("select(5%2)",))),
+        Connection(),
+    )
     asyncio.run(database.prepare(connection))
     assert connection.statements[-1] == "select(5%%2)"

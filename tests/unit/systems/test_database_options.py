@@ -1,0 +1,85 @@
+"""The option structs of the built-in databases, and how they reach the servers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.errors import PlanDeprecationWarning
+from weaklink.harness.base.options import OptionCode, OptionErrors, options_type
+from weaklink.harness.base.plugins import own
+from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.contracts.system import everyone
+from weaklink.harness.runner import build
+from weaklink.systems import DATABASES
+
+BUILT_IN = sorted(DATABASES.keys() - {"program", "services"})
+
+
+def create(name: str, **options: Any) -> ExternalSystem:
+    system = build.system(SystemSpec(name, 3, options))
+    assert isinstance(system, ExternalSystem)
+    return system
+
+
+@pytest.mark.parametrize("name", BUILT_IN)
+def test_every_database_declares_options_with_a_timeout(name: str) -> None:
+    assert options_type(own(DATABASES[name])) is not None
+    assert create(name, timeout="1234ms").client_settings.timeout == 1234 * MS
+
+
+@pytest.mark.parametrize(
+    ("name", "key", "value", "code"),
+    [
+        ("etcd", "read_mode", "fresh", OptionCode.INVALID_VALUE),
+        ("etcd", "lease", 0, OptionCode.OUT_OF_RANGE),
+        ("etcd", "hartbeat", "1s", OptionCode.UNKNOWN_KEY),
+        ("zookeeper-server", "snapshot_every", 1, OptionCode.OUT_OF_RANGE),
+        ("valkey", "sentinels", 0, OptionCode.OUT_OF_RANGE),
+        ("nats", "sync_interval", "often", OptionCode.INVALID_VALUE),
+        ("rabbitmq", "tick", "5s", OptionCode.WRONG_TYPE),
+        ("postgres", "isolation", "read uncommitted", OptionCode.INVALID_VALUE),
+        ("patroni", "dynamic", 1, OptionCode.WRONG_TYPE),
+        ("galera", "settings", ["a"], OptionCode.WRONG_TYPE),
+    ],
+)
+def test_invalid_option_is_reported_at_its_key(
+    name: str, key: str, value: Any, code: OptionCode
+) -> None:
+    with pytest.raises(OptionErrors) as raised:
+        create(name, **{key: value})
+    assert [(error.path, error.code) for error in raised.value.errors] == [((key,), code)]
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "expected"),
+    [
+        ("etcd", {"heartbeat": "70ms"}, "--heartbeat-interval 70 --election-timeout 300"),
+        ("zookeeper-server", {"tick": 0.25}, "tickTime=250\n"),
+        ("redis", {"fsync": "always"}, "appendfsync always\n"),
+        ("nats", {"sync_interval": "always"}, "sync_interval: always"),
+        ("rabbitmq", {"tick": 7}, "} -kernel net_ticktime 7 "),
+        ("postgres", {"settings": {"synchronous_commit": False}}, "synchronous_commit = 'off'"),
+        ("patroni", {"dynamic": {"synchronous_mode": True}}, '"synchronous_mode":true'),
+        ("galera", {"isolation": "read uncommitted"}, "transaction_isolation=read-uncommitted"),
+    ],
+)
+def test_option_reaches_the_server(name: str, options: dict[str, Any], expected: str) -> None:
+    system = create(name, **options)
+    ports = system.node_settings.ports
+    addresses = {node: NodeAddress(node, "127.0.0.1", ports) for node in everyone(system)}
+    launch = system.launch(addresses["n1"], addresses, "n1")
+    texts = (" ".join(launch.argv), *launch.files.values(), *launch.environment.values())
+    assert any(expected in text for text in texts)
+
+
+def test_old_name_of_the_etcd_lock_timeout_still_works() -> None:
+    system = {"name": "etcd", "patience": "15s"}
+    with pytest.warns(PlanDeprecationWarning):
+        plan = build.load_plan({"system": system, "workload": "register", "driver": "live"})
+    etcd = build.system_of(plan)
+    assert isinstance(etcd, ExternalSystem)
+    assert etcd.client_settings.operation_timeouts["lock"] == 15 * SECOND
