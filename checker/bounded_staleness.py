@@ -47,7 +47,6 @@ from weaklink.checker.base.violation import (
     Violation,
     anomaly,
     of_wrong_keys,
-    result_of,
 )
 from weaklink.checker.linearizability.dispatch.portfolio import (
     Deciding,
@@ -70,6 +69,7 @@ from weaklink.checker.models.register import CasRegister
 from weaklink.harness.analysis.fault_intervals import background
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.contracts.checker import Anomaly, Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import several
 from weaklink.harness.history.history import History
 
@@ -77,8 +77,10 @@ Tasks = Sequence[Task]
 Seen = tuple[int, Task]  # the place of a version in its order, and who wrote or saw it
 Explain = Callable[[Budget], Anomaly]  # tells what is wrong with a key; only a few are asked to
 
-REORDERED = Rule("out of order", "writes took effect in another order than they were made")
-WENT_BACK = Rule("went back", "a node went back to an older version")
+REORDERED = Rule(
+    Code.WRITES_REORDERED, "out of order", "writes took effect in another order than they were made"
+)
+WENT_BACK = Rule(Code.NON_MONOTONIC_READ, "went back", "a node went back to an older version")
 
 
 class Bounds(Struct, frozen=True):
@@ -112,7 +114,7 @@ class BoundedStaleness:
             encoded = encode(history, Kv(), "key")
             stretched = encode(history, Kv(), "key", early)
         except Unfit as error:
-            return Result(Verdict.UNKNOWN, str(error))
+            return Result.unknown(error.finding())
         each = zip(encoded.keys, encoded.tasks, stretched.tasks, strict=True)
         keys = [_Key(history, self._bounds, *one) for one in each]
         found: dict[int, Explain | None] = {}
@@ -126,8 +128,11 @@ class BoundedStaleness:
         if bad:
             anomalies = [tell(budget) for tell in [*bad.values()][:DRAWN]]
             return of_wrong_keys(anomalies, len(bad), data)
-        lacks = f"{rounds.stopped}: {decided} of {len(keys)} keys decided"
-        return result_of(history, [], data, lacks if rounds.reached else None)
+        if not rounds.reached:
+            return Result(Verdict.VALID, None, data)
+        assert rounds.stopped is not None
+        message = f"{rounds.stopped}: {decided} of {len(keys)} keys decided"
+        return Result.unknown(replace(rounds.stopped, message=message), data)
 
 
 class _Key:
@@ -197,12 +202,18 @@ class _Key:
         count = next(lag.versions for lag in _lags(self.seen) if lag.read == late.tasks[1])
         how = f"{several(count, 'version')} behind, where {limit}"
         story = replace(story, sentence=f"{story.sentence}: {how}")
-        return self._broken(Rule("too far behind", f"a read was {how}"), story, late.tasks[1])
+        return self._broken(
+            Rule(Code.TOO_MANY_VERSIONS_BEHIND, "too far behind", f"a read was {how}"),
+            story,
+            late.tasks[1],
+        )
 
     def _went_back(self, lag: Lag, budget: Budget) -> Anomaly:
         after = phrases.after(self._history, lag.read, lag.newest)
         words = f"{after}: the node went back to an older version"
-        story = Explanation((lag.newest, lag.read), (real_time(lag.newest.at, lag.read.at),), words)
+        story = Explanation(
+            WENT_BACK.code, (lag.newest, lag.read), (real_time(lag.newest.at, lag.read.at),), words
+        )
         return self._broken(WENT_BACK, story, lag.read)
 
     def _explained(

@@ -17,7 +17,8 @@ from mmap import PAGESIZE
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, show
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code, Finding
 
 DEFAULT_TIME_LIMIT: Nanos = 60 * SECOND
 DEFAULT_MEMORY_LIMIT = 2 << 30  # bytes
@@ -27,7 +28,6 @@ SPARE: Nanos = 120 * SECOND  # and this much more, for compiling
 LOOK_EVERY: Nanos = 10 * MS  # at the memory, which takes longer than to look at a clock
 
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)I?B?")
-_LIMIT = re.compile(r"\b(time|memory) limit of ")
 _SIZES = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _MOST = 1 << 60  # bytes
 _STATM = "/proc/self/statm"
@@ -65,27 +65,30 @@ class TimeBudget:
         """The processor time that has counted so far."""
         return self._clock() - self._begun - (_compiling.spent - self._compiled)
 
-    def expired(self) -> str | None:
-        """Why the check must stop now, or None."""
+    def expired(self) -> Finding | None:
+        """Return the limit that was reached, or None."""
         now = self.spent
         if now >= self.limit:
-            return f"processor time limit of {show(self.limit)}"
+            message = f"processor time limit of {show(self.limit)}"
+            return Code.TIME_LIMIT.finding(message, clock="cpu", limit_ns=self.limit)
         if self._wall() >= self.end:
-            return f"wall-clock time limit of {show(BUSY * self.limit + SPARE)}"
+            limit = BUSY * self.limit + SPARE
+            message = f"wall-clock time limit of {show(limit)}"
+            return Code.TIME_LIMIT.finding(message, clock="wall", limit_ns=limit)
         if self._memory and now >= self._look:
             self._look = now + LOOK_EVERY
             held = self._memory()
             if self._most is None:
                 self._most = held + self._memory_limit
             if held > self._most:
-                return f"memory limit of {bytes_words(self._memory_limit)}"
+                return memory_limit_reached(self._memory_limit)
         return None
 
 
 class Unlimited:
     """Never expires."""
 
-    def expired(self) -> str | None:
+    def expired(self) -> Finding | None:
         return None
 
 
@@ -111,17 +114,23 @@ def budget_after(spent: Nanos, end: Nanos, limit: Nanos, memory_limit: int) -> T
     return budget
 
 
-def advised(result: Result, time: str, memory: str) -> Result:
-    """The result; where a limit made it unknown, with how to raise that limit.
+def memory_limit_reached(limit: int) -> Finding:
+    """Create the finding for a check that needs more than `limit` bytes."""
+    return Code.MEMORY_LIMIT.finding(f"memory limit of {bytes_words(limit)}", limit_bytes=limit)
 
-    >>> advised(Result("unknown", "memory limit of 1 GB: not decided"), "wait", "buy more").cause
-    'memory limit of 1 GB: not decided. To allow more memory, buy more'
+
+def advised(result: Result, time: str, memory: str) -> Result:
+    """Append advice on raising the limit to the cause, if a limit made the verdict unknown.
+
+    >>> advised(Result.unknown(memory_limit_reached(1 << 30)), "wait", "buy more").cause
+    'memory limit of 1 GB. To allow more memory, buy more'
     """
-    hit = _LIMIT.search(result.cause or "") if result.verdict == Verdict.UNKNOWN else None
-    if hit is None:
-        return result
-    how = time if hit[1] == "time" else memory
-    return replace(result, cause=f"{result.cause}. To allow more {hit[1]}, {how}")
+    for finding in result.findings:
+        if finding.code == Code.TIME_LIMIT:
+            return replace(result, cause=f"{result.cause}. To allow more time, {time}")
+        if finding.code == Code.MEMORY_LIMIT:
+            return replace(result, cause=f"{result.cause}. To allow more memory, {memory}")
+    return result
 
 
 class _Compiling(threading.local):

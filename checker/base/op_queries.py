@@ -10,7 +10,8 @@ from itertools import accumulate
 from typing import Any, TypeVar
 
 from weaklink.checker.models.base import freeze, tag
-from weaklink.harness.history.history import Call
+from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.history.history import Call, History
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -24,6 +25,13 @@ class Unfit(Exception):
     def __init__(self, why: str, at: int = -1) -> None:
         super().__init__(why)
         self.at = at
+
+    def finding(self, history: History | None = None) -> Finding:
+        """Convert the error to a finding. Pass the history to include the line number."""
+        if history is None:
+            return Code.MALFORMED_HISTORY.finding(str(self))
+        line = history.line(self.at)
+        return Code.MALFORMED_HISTORY.finding(f"line {line}: {self}", line=line)
 
 
 def calls_of(calls: Iterable[Call], *fs: str) -> list[Call]:

@@ -8,7 +8,7 @@ Linearizability is the exception: its anomalies are made in checker/linearizabil
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
@@ -23,6 +23,7 @@ from weaklink.harness.analysis.fault_intervals import (
 )
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.contracts.checker import Anomaly, Edge, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
@@ -33,10 +34,16 @@ MOST_OPS = 400  # of a window, nearest to the operation that is wrong
 
 
 class Rule(Struct, frozen=True):
-    """A way in which a history can be wrong. `name` marks the operation in pictures: "lost update".
-    `headline` says what happened to the user's data. `clause` is the rule's number, where results
-    count by it: "Z8"."""
+    """A way in which a history can be wrong.
 
+    Attributes:
+        code: The code of the findings for this rule.
+        name: The label of the offending operation in plots, such as "lost update".
+        headline: A one-sentence summary of what happened to the user's data.
+        clause: The rule's number in the checker's specification, such as "Z8".
+    """
+
+    code: Code
     name: str
     headline: str
     clause: str = ""
@@ -49,7 +56,8 @@ class Violation(Struct, frozen=True):
     other operations that show it, and `edges` say why each comes before another. `line` is the
     place in the history at which it was complete, where that matters: a watch event there is drawn
     too. `lost` is an operation that was acknowledged and left no trace. Operations on the key of
-    `at` are drawn around it, or those on `all_keys`. The other fields are those of `Anomaly`.
+    `at` are drawn around it, or those on `all_keys`. `fields` are added to the finding. The
+    other attributes are those of `Anomaly`.
     """
 
     rule: Rule
@@ -64,6 +72,13 @@ class Violation(Struct, frozen=True):
     places: Sequence[tuple[int, str]] = ()
     alike: Sequence[int] = ()
     kind: str = ""
+    fields: Mapping[str, Any] = {}
+
+    @property
+    def finding(self) -> Finding:
+        """The violation as a finding."""
+        location = location_fields(self.at) if self.at else {}
+        return self.rule.code.finding(self.words, **{**location, **self.fields})
 
     @property
     def named(self) -> Violation:
@@ -71,11 +86,21 @@ class Violation(Struct, frozen=True):
         return replace(self, words=f"{self.rule.name}: {self.words}")
 
 
+def location_fields(call: Call) -> dict[str, Any]:
+    """Return the fields of a finding that locate an operation in its history."""
+    return {
+        "index": call.invoke.index,
+        "key": None if call.invoke.key is UNSET else call.invoke.key,
+        "node": call.served_by or None,
+        "time_ns": call.end,
+    }
+
+
 def result_of(
     history: History | None,
     violations: Sequence[Violation],
     data: dict[str, Any],
-    lacks: str | None = None,
+    lacks: Finding | None = None,
     *,
     cause: str = "",
     headline: str = "",
@@ -86,14 +111,19 @@ def result_of(
     `headline`, unless they are given.
     """
     if not violations:
-        return Result(Verdict.UNKNOWN if lacks else Verdict.VALID, lacks, data)
+        return Result.unknown(lacks, data) if lacks else Result(Verdict.VALID, None, data)
     drawn: tuple[Anomaly, ...] = ()
     if history is not None and (shown := [one for one in violations if one.at]):
         faults = background(history)
         drawn = tuple(anomaly(history, one, faults) for one in shown)
     first = violations[0]
     return Result(
-        Verdict.INVALID, cause or first.words, data, drawn, headline or first.rule.headline
+        Verdict.INVALID,
+        cause or first.words,
+        data,
+        drawn,
+        headline or first.rule.headline,
+        findings=tuple(one.finding for one in violations),
     )
 
 
@@ -101,7 +131,7 @@ def counted(
     history: History,
     violations: Iterable[Violation],
     data: dict[str, Any],
-    lacks: str | None = None,
+    lacks: Finding | None = None,
 ) -> Result:
     """As `result_of` with the violation whose operation was over first. All are counted, by the
     names of their rules, in `data["broken"]`."""
@@ -118,7 +148,8 @@ def counted(
 def of_wrong_keys(anomalies: Sequence[Anomaly], count: int, data: dict[str, Any]) -> Result:
     """An invalid result with the anomalies of the first of so many keys that are wrong."""
     headline = anomalies[0].headline + of_keys(anomalies[0].key, count)
-    result = Result(Verdict.INVALID, None, data, tuple(anomalies), headline)
+    findings = tuple(one.finding for one in anomalies if one.finding)
+    result = Result(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
     return with_others(result, count - 1, "key", "keys")
 
 
@@ -165,6 +196,7 @@ def anomaly(history: History, violation: Violation, faults: Sequence[FaultInterv
         until=until,
         alike=tuple(violation.alike),
         headline=violation.rule.headline,
+        finding=violation.finding,
     )
 
 

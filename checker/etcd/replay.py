@@ -24,6 +24,7 @@ from weaklink.checker.etcd.watch import Told
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.formats.etcd import (
     PUT,
     Report,
@@ -46,7 +47,7 @@ class Etcd:
         try:
             result = judge(of_history(history), budget)
         except UserError as error:
-            return Result(Verdict.UNKNOWN, str(error))
+            return Result.unknown(Code.MALFORMED_HISTORY.finding(str(error)))
         if result.verdict != Verdict.INVALID:
             return result
         cause = "; ".join([str(result.cause), *places(result.data["broken"][0])])
@@ -60,12 +61,13 @@ def judge(report: Report, budget: Budget) -> Result:
     try:
         with gc_paused():
             undecided = analysis.run()
-    except _Expired as limit:
-        undecided = str(limit)
+    except _Expired as expired:
+        undecided = expired.limit
         if (gaps := analysis.gaps) and gaps.has_backtracked:
             ambiguous = gaps.first_ambiguous
             which = "a revision" if ambiguous == NEVER else f"revision {ambiguous}"
-            undecided += f" while trying which unanswered requests made {which}"
+            message = f"{undecided} while trying which unanswered requests made {which}"
+            undecided = replace(expired.limit, message=message)
     first = sorted(
         analysis.findings.first.values(), key=lambda one: [*HEADLINES].index(one.promise)
     )
@@ -86,6 +88,10 @@ def places(broken: dict[str, Any]) -> list[str]:
 
 class _Expired(Exception):
     """The budget is used up."""
+
+    def __init__(self, limit: Finding) -> None:
+        super().__init__(limit)
+        self.limit = limit
 
 
 class _Findings:
@@ -111,7 +117,7 @@ class _Analysis:
         self.metrics: dict[str, Any] = {}
         self.gaps: GapFiller | None = None
 
-    def run(self) -> str | None:
+    def run(self) -> Finding | None:
         """Collect the findings. Return the reason if their absence would prove nothing."""
         report, findings = self._report, self.findings
         timeline = Timeline(report, self._tick)
@@ -128,11 +134,15 @@ class _Analysis:
             "events": watches.events,
         }
         if not timeline.answers:
-            return "too little observed: no request was answered"
+            return Code.NO_SUCCESSFUL_OPERATIONS.finding(
+                "too little observed: no request was answered"
+            )
         store = Store()
         gaps = self.gaps = GapFiller(report, timeline, watches, store, last, self._tick)
         if not gaps.explains_first_revision():
-            return "the store was not empty at the start: no request made its first revisions"
+            return Code.INCOMPLETE_HISTORY.finding(
+                "the store was not empty at the start: no request made its first revisions"
+            )
         responses = ResponseChecker(report, timeline, store, gaps.assigned)
         _Replay(timeline, watches, store, last, gaps, responses, findings, self._tick).run()
         return None

@@ -10,12 +10,15 @@ from collections.abc import Hashable
 from weaklink.checker.base.op_queries import answered, by_end, name_of
 from weaklink.checker.base.violation import Rule, Violation, counted, edge, who
 from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 
 READ = "read"
 WRITES = ("write", "cas", "add")
-TWICE = Rule("revision given twice", "one revision of a key had two different values")
+TWICE = Rule(
+    Code.REVISION_REUSED, "revision given twice", "one revision of a key had two different values"
+)
 
 
 class Revisions:
@@ -36,7 +39,8 @@ class Revisions:
             other = first.setdefault(name, call)
             if name_of(_value(call)) != name_of(_value(other)):
                 broken.setdefault(name, _twice(other, call))
-        lacks = None if first else "no operation says its revision"
+        no_revision = Code.MISSING_FIELD.finding("no operation says its revision", field="position")
+        lacks = None if first else no_revision
         return counted(history, broken.values(), {"revisions": len(first)}, lacks)
 
 

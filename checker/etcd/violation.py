@@ -9,6 +9,7 @@ from msgspec import Struct
 from weaklink.checker.base.violation import Rule, Violation
 from weaklink.harness.base.durations import show
 from weaklink.harness.base.errors import shortened
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formats.etcd import (
     DELETE,
     PUT,
@@ -71,7 +72,9 @@ class Discrepancy(Struct, frozen=True):
     def violation(self) -> Violation:
         """The promise, what happened, and what should have."""
         compared = f": expected {self.expected}, got {self.got}" if self.expected else ""
-        return Violation(Rule(self.promise, HEADLINES[self.promise]), self.what + compared).named
+        rule = Rule(Code.ETCD_GUARANTEE_VIOLATED, self.promise, HEADLINES[self.promise])
+        fields = {"guarantee": self.promise, "revision": self.revision, "key": self.key}
+        return Violation(rule, self.what + compared, fields=fields).named
 
 
 def told(report: Report, finding: Discrepancy, times: int) -> dict[str, object]:

@@ -18,13 +18,14 @@ from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
 from weaklink.checker.linearizability.dispatch.scheduler import Reached, Rounds, deciding
 from weaklink.checker.linearizability.encode.encode import encode
 from weaklink.checker.linearizability.encode.operations import Encoded, Tasks
-from weaklink.checker.linearizability.explain.explain import explain
+from weaklink.checker.linearizability.explain.explain import explain, finding_at
 from weaklink.checker.linearizability.explain.messages.generic import NO_ORDER
-from weaklink.checker.linearizability.explain.messages.phrases import say_at
+from weaklink.checker.linearizability.explain.messages.phrases import call_at, say_at
 from weaklink.checker.linearizability.explain.messages.undecided import say_undecided, undecided
 from weaklink.checker.models.base import DIFFERED, Model, as_model, is_bundled, tag
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.assumptions import repeats_amounts
 from weaklink.harness.history.history import History
@@ -96,7 +97,7 @@ class Linearizable:
             cause = (
                 "increments were answered with what was added, or else one was lost: no read tells"
             )
-            return Result(Verdict.UNKNOWN, cause)
+            return Result.unknown(Code.AMBIGUOUS_HISTORY.finding(cause))
         return replace(result, data=dict(result.data) | {"repeats_amounts": True})
 
     def _judge(self, history: History, model: Model, split: str | None, budget: Budget) -> Result:
@@ -106,7 +107,7 @@ class Linearizable:
             if self.unique:
                 ask_for_unique_values(encoded)
         except Unfit as error:
-            return Result(Verdict.UNKNOWN, str(error))
+            return Result.unknown(error.finding())
         keys, tasks = encoded.keys, encoded.tasks
         verdicts, reached, stopped = self._decide(model, tasks, budget)
         bad = [place for place, verdict in verdicts.items() if not verdict.valid]
@@ -125,20 +126,21 @@ class Linearizable:
         if not bad:
             left = [undecided(history, keys[p], tasks[p], reached[p]) for p in sorted(reached)]
             data["undecided"] = msgspec.to_builtins(left)
-            return Result(
-                Verdict.UNKNOWN, say_undecided(stopped or "", history, len(keys), left), data
-            )
+            assert stopped is not None
+            message = say_undecided(stopped.message, history, len(keys), left)
+            return Result.unknown(replace(stopped, message=message), data)
         if not self.explain:
-            return Result(
-                Verdict.INVALID, say_at(history, verdicts[bad[0]].at).whole + NO_ORDER, data
-            )
+            at = verdicts[bad[0]].at
+            message = say_at(history, at).whole + NO_ORDER
+            finding = finding_at(Code.NOT_LINEARIZABLE, message, call_at(history, at))
+            return Result.invalid(finding, data)
         budget, first = explaining(budget), bad[:EXPLAINED]
         told = [explain(history, model, keys[p], tasks[p], verdicts[p], budget) for p in first]
         return of_wrong_keys(told, len(bad), data)
 
     def _decide(
         self, model: Model, tasks: Sequence[Tasks], budget: Budget
-    ) -> tuple[dict[int, KeyVerdict], dict[int, Reached], str | None]:
+    ) -> tuple[dict[int, KeyVerdict], dict[int, Reached], Finding | None]:
         """The verdicts by the place of their key, how far the other keys came, and why there are
         others. Easy keys come first."""
         verdicts: dict[int, KeyVerdict] = {}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
-from itertools import product
 from typing import Any
 
 from weaklink.harness.history import formatting
@@ -34,8 +33,7 @@ UNKNOWN = _Unknown()
 class Model:
     """An object as a state machine. Define `initial` and `step`. The rest has defaults.
 
-    States are hashable. Lists in values and results arrive as tuples. A misspelt member, such as
-    `kinds`, raises TypeError, since it would never be used.
+    States are hashable. Lists in values and results arrive as tuples.
     """
 
     name = ""
@@ -52,9 +50,6 @@ class Model:
     echoes: Set[str] = frozenset()  # value and answer are the same, unless one of them is None
     amounts: Set[str] = frozenset()  # add a number
     repeats: Set[str] = frozenset()  # their answers only repeat their value, and are ignored
-
-    def __init_subclass__(cls) -> None:
-        _refuse_slips(cls)
 
     def initial(self) -> Any:
         """The state before anything has happened."""
@@ -119,30 +114,6 @@ def elements_of(state: Iterable[Any]) -> str:
     return formatting.few(map(formatting.value, sorted(state, key=repr)), 12)
 
 
-def _refuse_slips(cls: type) -> None:
-    for base in cls.__mro__:
-        for name, member in product(vars(base).keys() - MEMBERS, MEMBERS):
-            if member not in vars(base) and name[0] != "_" and _is_slip(name, member):
-                hint = f"did you mean `{member}`? If not, call it `_{name}`"
-                raise TypeError(f"{base.__name__} has `{name}`: {hint}")
-
-
-def _is_slip(name: str, member: str) -> bool:
-    """Whether a name is a member's with a letter more, a letter fewer or two letters swapped. One
-    wrong letter counts only in a long name: `find` is a word of its own.
-
-    >>> [_is_slip(name, "kind") for name in ("kinds", "kid", "knid", "find")]
-    [True, True, True, False]
-    """
-    short, long = sorted((name, member), key=len)
-    if len(short) == len(long) > 5 and sum(map(str.__ne__, short, long)) == 1:
-        return True
-    return any(
-        short in (long[:i] + long[i + 1 :], long[:i] + long[i : i + 2][::-1] + long[i + 2 :])
-        for i in range(len(long))
-    )
-
-
 class Wrapper(Model):
     """A model that borrows these `members` of another object, unless its own class has them. It has
     the defaults for the rest."""
@@ -168,7 +139,6 @@ def as_model(thing: Any) -> Model:
     """A model, or any object with `initial` and `step`, as a Model."""
     if isinstance(thing, Model):
         return thing
-    _refuse_slips(type(thing))
     return Wrapper(thing, MEMBERS)
 
 

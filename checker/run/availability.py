@@ -14,6 +14,7 @@ from weaklink.harness.analysis.fault_intervals import intervals
 from weaklink.harness.analysis.outages import Outage, Stall, outages, stalls
 from weaklink.harness.base.durations import SECOND, Nanos, duration, show
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.history import History
 
 PATIENCE = 5 * SECOND  # for a system to serve clients again, at least
@@ -44,7 +45,9 @@ class Availability:
         these up for each kind of fault and target: the median, the longest."""
         oks = sorted(call.end for call in history.calls if call.is_ok)
         if not oks:
-            return Result(Verdict.UNKNOWN, "no operation was answered ok", {"ok": 0})
+            return Result.unknown(
+                Code.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered ok"), {"ok": 0}
+            )
         faults = intervals(history)
         around_faults = stalls(history, faults)
         alike = grouped(around_faults, lambda one: f"{one.fault.name} {one.fault.target}".strip())
@@ -61,11 +64,14 @@ class Availability:
                 return result_of(history, [silent], data)
         if self._limit is not None and worst.length > self._limit:
             length, limit = show(worst.length), f"the limit is {show(self._limit)}"
-            rule = Rule("outage", f"no request succeeded for {length}; {limit}")
+            rule = Rule(
+                Code.OUTAGE_TOO_LONG, "outage", f"no request succeeded for {length}; {limit}"
+            )
             words = (
                 f"no operation was answered ok for {length} from {show(worst.start)} on; {limit}"
             )
-            return result_of(history, [Violation(rule, words)], data)
+            fields = {"time_ns": worst.start, "duration_ns": worst.length, "limit_ns": self._limit}
+            return result_of(history, [Violation(rule, words, fields=fields)], data)
         return Result(Verdict.VALID, None, data)
 
 

@@ -10,6 +10,7 @@ from msgspec import UNSET
 from weaklink.checker.base.op_queries import grouped
 from weaklink.checker.base.violation import Rule, Violation, result_of
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.contracts.state_machine import alike
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -38,10 +39,10 @@ class Convergence:
         dumps = {n: d for n, d in history.dumps.items() if n in self._nodes or not self._nodes}
         others = {n: d for n, d in history.dumps.items() if n not in dumps}
         data = {"digests": {node: dump.digest for node, dump in sorted(history.dumps.items())}}
-        late: list[str] = []
+        late: dict[NodeId, str] = {}
         for some in [*_groups(dumps), *alike(others)]:
             lagging = _behind(some)
-            late += lagging.values()
+            late |= lagging
             digests = {node: some[node].digest for node in sorted(some) if node not in lagging}
             by_digest = grouped(digests, digests.__getitem__)
             groups = sorted(by_digest.values(), key=lambda nodes: (-len(nodes), nodes))
@@ -51,16 +52,20 @@ class Convergence:
                 cause = f"nodes hold different states at the end: {shown}{where}"
                 one, other = (", ".join(nodes) for nodes in groups[:2])
                 said = f"the replicas disagree: {other} and {one} ended with different data"
-                return result_of(history, [Violation(Rule("diverged", said), cause)], data)
+                rule = Rule(Code.REPLICAS_DIVERGED, "diverged", said)
+                return result_of(history, [Violation(rule, cause, fields={"groups": groups})], data)
         if late:
-            return Result(Verdict.UNKNOWN, f"{'; '.join(late)} at the end", data)
+            message = f"{'; '.join(late.values())} at the end"
+            return Result.unknown(Code.REPLICA_BEHIND.finding(message, nodes=list(late)), data)
         is_all = bool(dumps) and set(self._nodes) == set(dumps)
         if len(dumps) < 2 and not is_all:
             few = "no node" if not dumps else f"only {next(iter(dumps))}"
-            return Result(Verdict.UNKNOWN, f"{few} said what it holds at the end", data)
-        silent = ", ".join(sorted({*_answering(history), *self._nodes} - set(history.dumps)))
-        lacks = f"{silent} did not say what it holds at the end" if silent else None
-        return result_of(history, [], data, lacks)
+            message = f"{few} said what it holds at the end"
+            return Result.unknown(Code.REPLICA_STATE_MISSING.finding(message), data)
+        if silent := sorted({*_answering(history), *self._nodes} - set(history.dumps)):
+            message = f"{', '.join(silent)} did not say what it holds at the end"
+            return Result.unknown(Code.REPLICA_STATE_MISSING.finding(message, nodes=silent), data)
+        return Result(Verdict.VALID, None, data)
 
 
 def _behind(dumps: Mapping[NodeId, Dump]) -> dict[NodeId, str]:

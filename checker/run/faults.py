@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from weaklink.harness.analysis.fault_intervals import Event, events
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.history import History
 
@@ -47,13 +48,14 @@ class Faults:
         """Figures for each package: asked, installed, and what the drivers counted."""
         packages = sorted(_packages(history).items())
         kinds = {kind for (kind, _), _ in packages}
-        problems = [f"no {kind} was ever asked for" for kind in self._expected if kind not in kinds]
+        problems = [_not_scheduled(kind) for kind in self._expected if kind not in kinds]
         data = {}
         for (kind, package), seen in packages:
             data[f"{kind} {package}" if package else kind] = figures = _figures(seen)
             problems += filter(None, [_problem(kind, seen, Counter(figures))])
         if problems and self._must:
-            return Result(Verdict.UNKNOWN, "; ".join(problems), data)
+            cause = "; ".join(problem.message for problem in problems)
+            return Result(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         return Result(Verdict.VALID, None, data)
 
 
@@ -88,22 +90,31 @@ def _figures(seen: Sequence[Event]) -> dict[str, int]:
     return figures | dict(sorted(counts.items()))
 
 
-def _problem(kind: str, seen: Sequence[Event], counts: Counter[str]) -> str | None:
+def _not_scheduled(kind: str) -> Finding:
+    return Code.FAULT_NOT_SCHEDULED.finding(f"no {kind} was ever asked for", fault=kind)
+
+
+def _problem(kind: str, seen: Sequence[Event], counts: Counter[str]) -> Finding | None:
     """Why a package's faults prove nothing, or None."""
     starts = list(filter(_is_start, seen))
     if not starts:
-        return f"no {kind} was ever asked for"  # an end op alone: it heals what never began
+        return _not_scheduled(kind)  # an end op alone: it heals what never began
     if not counts["installed"]:
         whys = ", ".join(filter(None, dict.fromkeys(map(_why, starts)))) or "no reason given"
-        return f"{kind} was asked for {_times(len(starts))} and never took hold ({whys})"
+        message = f"{kind} was asked for {_times(len(starts))} and never took hold ({whys})"
+        return Code.FAULT_NOT_APPLIED.finding(message, fault=kind, requested=len(starts))
     if counts["to be wiped"] and not counts["wiped"]:
-        return f"{kind} was to wipe disks, and wiped none"
+        message = f"{kind} was to wipe disks, and wiped none"
+        return Code.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
     for what in (kind, *sorted({event.f for event in starts})):
         nothing, *needs = EVIDENCE.get(what, ("",))
         if needs and not any(counts[name] for name in needs):
             if all(_is_start(event) or _is_silent(event) for event in seen):
-                return f"{what} was never healed, so nothing proves that it did anything"
-            return f"{what} was installed {_times(counts['installed'])} but {nothing}"
+                message = f"{what} was never healed, so nothing proves that it did anything"
+                return Code.FAULT_NOT_HEALED.finding(message, fault=what)
+            applied = counts["installed"]
+            message = f"{what} was installed {_times(applied)} but {nothing}"
+            return Code.FAULT_WITHOUT_EFFECT.finding(message, fault=what, applied=applied)
     return None
 
 

@@ -7,11 +7,13 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import answered, by_key, calls_of, grouped, name_of
 from weaklink.checker.base.violation import Rule, Violation, edge, result_of
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
@@ -58,7 +60,8 @@ class Lost:
             name, its_reads = "" if key is UNSET else str(key), reads.get(name_of(key), [])
             last = {read.served_by: read for read in its_reads if read.invoke.time > over}
             if not last:
-                return Result(Verdict.UNKNOWN, f"set {name} was not read after all adds were over")
+                message = f"set {name} was not read after all adds were over"
+                return Result.unknown(Code.NO_FINAL_READ.finding(message, key=name))
             seen = {node: set(read.result or ()) for node, read in last.items()}
             added = {call.invoke.value: call for call in asked if call.is_ok}
             for value, add in added.items():
@@ -89,17 +92,23 @@ class Lost:
         for how, some in absent.items():
             count = f"{len(some):,} of {acknowledged:,} acknowledged elements"
             causes.append(f"{count} are {how}: {_listed(some)}")
-            shown.append(_gone(count, how, min(some, key=lambda one: one.since)))
+            code = Code.ELEMENT_LOST if some is lost else Code.ELEMENT_MISSING_ON_NODE
+            violation = _gone(code, count, how, min(some, key=lambda one: one.since))
+            fields = {"count": len(some), "acknowledged": acknowledged}
+            shown.append(replace(violation, fields=fields))
         if strange:
             causes.append(f"elements that nobody had added: {_listed(strange)}")
             said = f"the set holds {_listed(strange)}, which nobody had added successfully"
-            shown.append(Violation(Rule("unexpected element", said), causes[-1]))
+            shown.append(
+                Violation(Rule(Code.ELEMENT_UNEXPECTED, "unexpected element", said), causes[-1])
+            )
         if twice and not self._duplicates:
             are = "element is" if len(twice) == 1 else "elements are"
             said = f"{len(twice):,} {are} there more than once"
             causes.append(f"{said}: {_listed(twice)}")
             shown.append(_twice(said, min(twice, key=lambda one: one.reads[0].invoke.index)))
-        lacks = None if acknowledged else "nothing was added"
+        no_adds = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was added", operation="add")
+        lacks = None if acknowledged else no_adds
         shown = shown[:1] if absent else shown
         return result_of(history, shown, data, lacks, cause="; ".join(causes))
 
@@ -113,11 +122,11 @@ def _repeated(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
     return first.items()
 
 
-def _gone(count: str, how: str, first: _Element) -> Violation:
+def _gone(code: Code, count: str, how: str, first: _Element) -> Violation:
     """An element that was acknowledged, and is in none of some last reads."""
     added, text = first.added, formatting.value(first.value)
     assert added is not None
-    rule = Rule(f"{text} is missing", f"{count} {how}")
+    rule = Rule(code, f"{text} is missing", f"{count} {how}")
     edges = [edge(added, read, "rt", rule.name) for read in first.reads]
     words = f"{count} are {how}: {text} was the first"
     return Violation(rule, words, first.reads[0], [added, *first.reads[1:]], edges, lost=added)
@@ -126,7 +135,7 @@ def _gone(count: str, how: str, first: _Element) -> Violation:
 def _twice(headline: str, first: _Element) -> Violation:
     """A read that had an element more than once."""
     text, (read,) = formatting.value(first.value), first.reads
-    rule = Rule(f"{text} is there twice", headline)
+    rule = Rule(Code.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
     added = [first.added] if first.added else []
     edges = [edge(add, read, "seen", rule.name) for add in added]
     words = f"{text} was added once, and is there more than once"

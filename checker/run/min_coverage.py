@@ -10,6 +10,7 @@ from weaklink.checker.base.intervals import Span, union
 from weaklink.checker.run.recovery import READS
 from weaklink.harness.analysis.fault_intervals import Minority, intervals, minorities
 from weaklink.harness.contracts.checker import Budget, Checker, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Thresholds
@@ -57,7 +58,10 @@ class Required:
         if not lacks:
             return result
         lacks += _late(history)
-        return Result(Verdict.UNKNOWN, f"too little observed: {'; '.join(lacks)}", result.data)
+        message = f"too little observed: {'; '.join(lacks)}"
+        succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
+        finding = Code.TOO_FEW_OPERATIONS.finding(message, succeeded=dict(succeeded))
+        return Result.unknown(finding, result.data)
 
     def lacks(self, history: History) -> list[str]:
         """What is below the requirement, each in words."""

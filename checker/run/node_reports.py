@@ -8,17 +8,17 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import grouped
-from weaklink.checker.base.violation import Rule, Violation, result_of
 from weaklink.harness.analysis.fault_intervals import events, fault_words, intervals, role_of
 from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import Budget, Checker, Quote, Result
+from weaklink.harness.contracts.checker import Budget, Checker, Quote, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.assertions import (
     ALWAYS_OR_UNREACHABLE,
     NEVER_REACHED,
@@ -43,6 +43,11 @@ NOTHING = {  # why one of them had nothing to judge
     ASSERTIONS: "no node wrote an assertion",
 }
 MOST = 20  # quotes of one checker
+
+
+class _Report(NamedTuple):
+    finding: Finding
+    quote: Quote
 
 
 def beside(
@@ -83,8 +88,8 @@ class Roles:
                 _, term, group = role_of(op) or ("", 0, 0)
                 terms.setdefault((age, group, term), {}).setdefault(str(op.node), op)
         twice = [(term, [*ops.values()]) for (_, _, term), ops in terms.items() if len(ops) > 1]
-        quotes = [_two_leaders(history, term, *ops[:2]) for term, ops in twice[:1]]
-        return _result(history, quotes, {"terms": len(terms), "with_two_leaders": len(twice)})
+        reports = [_two_leaders(history, term, *ops[:2]) for term, ops in twice[:1]]
+        return _result(history, reports, {"terms": len(terms), "with_two_leaders": len(twice)})
 
 
 def _claims(history: History) -> list[Op]:
@@ -97,17 +102,15 @@ def _claims(history: History) -> list[Op]:
     ]
 
 
-def _two_leaders(history: History, term: int, first: Op, second: Op) -> Quote:
+def _two_leaders(history: History, term: int, first: Op, second: Op) -> _Report:
     def said(op: Op) -> str:
         when = f"at {show(op.time)}, " * history.timed
         return f"{when}{op.node} said that it leads term {term}"
 
-    return Quote(
-        "two leaders in one term",
-        f"{first.node} and {second.node} both led term {term}",
-        str(second.node),
-        second.time,
-        (said(first), said(second)),
+    sentence = f"{first.node} and {second.node} both led term {term}"
+    return _Report(
+        Code.TWO_LEADERS.finding(sentence, term=term, nodes=[first.node, second.node]),
+        Quote(sentence, str(second.node), second.time, (said(first), said(second))),
     )
 
 
@@ -131,11 +134,11 @@ class Logs:
     def check(self, history: History, budget: Budget) -> Result:
         """Invalid with the first match of each pattern; unknown where a log could not be read."""
         lines = history.watched(LOGGED)
-        quotes = [_logged(str(op.node), match) for op, match in _values(lines, _Match)]
-        return _result(history, quotes, {}, lines)
+        reports = [_logged(str(op.node), match) for op, match in _values(lines, _Match)]
+        return _result(history, reports, {}, lines)
 
 
-def _logged(node: str, match: _Match) -> Quote:
+def _logged(node: str, match: _Match) -> _Report:
     first = match.number - len(match.before)
     lines = [
         f"{'>' if number == match.number else ' '} {number:>4}  {text}"
@@ -144,12 +147,11 @@ def _logged(node: str, match: _Match) -> Quote:
     often = f", the first of {match.count:,} lines that match" if match.count > 1 else ""
     is_plain = re.fullmatch(r"[^\\.^$*+?()\[\]{}|]*", match.pattern)
     what = f'"{match.pattern}"' if is_plain else f'a line that matches "{match.pattern}"'
-    return Quote(
-        f"a node logged {what}",
-        f"{node} logged {what}",
-        node,
-        match.at,
-        (f"{node}/node.log, line {match.number}{often}:", *lines),
+    sentence, source = f"{node} logged {what}", f"{node}/node.log, line {match.number}{often}:"
+    fields = {"pattern": match.pattern, "line": match.number, "count": match.count}
+    return _Report(
+        Code.FORBIDDEN_LOG_LINE.finding(sentence, **fields),
+        Quote(sentence, node, match.at, (source, *lines)),
     )
 
 
@@ -167,17 +169,21 @@ class Assertions:
         """Invalid with the first failure of each assertion."""
         lines = history.watched(ASSERTION)
         said = _values(lines, _Asserted)
-        quotes = [_failed(str(op.node), one) for op, one in said if one.has_failed]
+        reports = [_failed(str(op.node), one) for op, one in said if one.has_failed]
         data = {"assertions": len({one.message for _, one in said}), **unseen(reached(history))}
-        return _result(history, quotes, data, lines)
+        return _result(history, reports, data, lines)
 
 
-def _failed(node: str, one: _Asserted) -> Quote:
+def _failed(node: str, one: _Asserted) -> _Report:
     what = "was reached" if one.kind == UNREACHABLE else "failed"
     name = f'the {"unreachable code" if one.kind == UNREACHABLE else "assertion"} "{one.message}"'
     lines = [f"{one.kind} at {one.where}"] * bool(one.where)
     lines += [f"details: {one.details}"] * bool(one.details)
-    return Quote(f"{name} {what}", f"{name} {what} on {node}", node, one.at, tuple(lines))
+    code = Code.UNREACHABLE_REACHED if one.kind == UNREACHABLE else Code.ASSERTION_FAILED
+    sentence = f"{name} {what} on {node}"
+    return _Report(
+        code.finding(sentence, assertion=one.message), Quote(sentence, node, one.at, tuple(lines))
+    )
 
 
 def reached(history: History) -> dict[str, Reached]:
@@ -201,19 +207,34 @@ def _values(lines: Iterable[Op], type: type[T]) -> list[tuple[Op, T]]:
 
 
 def _result(
-    history: History, quotes: Iterable[Quote], data: dict[str, Any], lines: Iterable[Op] = ()
+    history: History, reports: Iterable[_Report], data: dict[str, Any], lines: Iterable[Op] = ()
 ) -> Result:
-    """Invalid with the first of each kind of these quotes; else unknown where one of the `lines`
-    says that something could not be read."""
-    kinds = grouped(sorted(quotes, key=lambda quote: quote.time), lambda quote: quote.kind)
-    alike = [*kinds.values()][:MOST]
-    shown = tuple(_in_full(history, *quotes) for quotes in alike)
-    violations = [
-        Violation(Rule(first.kind, first.sentence), full.sentence)
-        for (first, *_), full in zip(alike, shown, strict=True)
-    ]
-    unread = next((str(op.error) for op in lines if op.error is not UNSET), None)
-    return replace(result_of(history, violations, data, unread), quotes=shown)
+    """Return an invalid result with the earliest report of each failure.
+
+    Without reports, the verdict is unknown if one of `lines` records a read error.
+    """
+    by_failure = grouped(
+        sorted(reports, key=lambda report: report.quote.time),
+        lambda report: (report.finding.code, *report.finding.identity.values()),
+    )
+    findings, quotes = [], []
+    for group in [*by_failure.values()][:MOST]:
+        finding, quote = group[0]
+        details = {**finding.details, "node": quote.node, "time_ns": quote.time}
+        findings.append(replace(finding, details=details))
+        quotes.append(_in_full(history, *(report.quote for report in group)))
+    if findings:
+        return Result(
+            Verdict.INVALID,
+            quotes[0].sentence,
+            data,
+            headline=findings[0].message,
+            quotes=tuple(quotes),
+            findings=tuple(findings),
+        )
+    if error := next((str(op.error) for op in lines if op.error is not UNSET), None):
+        return Result.unknown(Code.NODE_REPORT_UNREADABLE.finding(error), data)
+    return Result(Verdict.VALID, None, data)
 
 
 def _in_full(history: History, quote: Quote, *later: Quote) -> Quote:

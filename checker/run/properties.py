@@ -11,6 +11,7 @@ from weaklink.checker.base.violation import Rule, Violation, result_of
 from weaklink.harness.analysis.fault_intervals import background, fault_words
 from weaklink.harness.base.durations import show
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.contracts.properties import (
     IN_THE_END,
     LISTED,
@@ -21,6 +22,7 @@ from weaklink.harness.contracts.properties import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import PROMISE
+from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 IDENTIFIES = 3  # operations that may share a value which tells who touched something
 
@@ -46,7 +48,8 @@ class Kept:
         data = {"asked": asked, "not answered": failed}
         if not asked:
             reason = f"it could never be asked: {why}" if failed else "nobody asked"
-            return Result(Verdict.UNKNOWN, reason, data)
+            code = Code.PROPERTY_QUERY_FAILED if failed else Code.PROPERTY_NOT_EVALUATED
+            return Result.unknown(code.finding(reason), data)
         return Result(Verdict.VALID, None, data)
 
     def _lines(self, history: History) -> Iterator[tuple[Mapping[str, Any], Told]]:
@@ -81,14 +84,22 @@ class Kept:
         said = f'"{self.name}" is broken: {broken.words}'
         if broken.counted:
             said = f'{broken.counted}, which breaks "{self.name}"'
-        rule, touched = Rule(broken.name, said), _touching(history.calls, broken.touched)
+        rule, touched = (
+            Rule(broken.code, broken.name, said),
+            _touching(history.calls, broken.touched),
+        )
+        fields = {
+            "found": broken.found and normalize_message(broken.found),
+            "missing": broken.missing or None,
+            "time_ns": at,
+        }
         if not touched:
             words = fault_words(background(history), int(line.get("asked", at)), at)
-            return result_of(history, [Violation(rule, cause + words)], data)
+            return result_of(history, [Violation(rule, cause + words, fields=fields)], data)
         first, *others = touched[: LISTED + 1]
         alike = [call.invoke.index for call in calls_of(others, first.invoke.f)]
         lost = first if first.is_ok else None
-        violation = Violation(rule, cause, first, others, lost=lost, alike=alike)
+        violation = Violation(rule, cause, first, others, lost=lost, alike=alike, fields=fields)
         return result_of(history, [violation], data)
 
 
@@ -102,14 +113,14 @@ class Judged:
     def check(self, history: History, budget: Budget) -> Result:
         """Invalid with what it says."""
         if self._function is None:
-            return Result(
-                Verdict.UNKNOWN, "it is judged by code of one's own, which only a run imports"
-            )
+            message = "it is judged by code of one's own, which only a run imports"
+            return Result.unknown(Code.PROPERTY_NOT_EVALUATED.finding(message))
         said = self._function(history)
         if not said:
             return Result(Verdict.VALID)
-        rule = Rule(self.name, f'"{self.name}" is broken: {said}')
-        return result_of(history, [Violation(rule, str(said))], {})
+        rule = Rule(Code.PROPERTY_FUNCTION_FAILED, self.name, f'"{self.name}" is broken: {said}')
+        fields = {"message": normalize_summary(str(said))}
+        return result_of(history, [Violation(rule, str(said), fields=fields)], {})
 
 
 def _hear(told: Told, call: Call) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from msgspec import UNSET, Struct
 
@@ -10,6 +11,7 @@ from weaklink.checker.base.op_queries import grouped
 from weaklink.checker.base.violation import Rule, Violation
 from weaklink.harness.analysis.fault_intervals import events, intervals
 from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK
@@ -83,18 +85,24 @@ def not_served_again(history: History, clients: Clients, patience: Nanos) -> Vio
         since = max(kinds.values())
         is_all = not any(call.end > since for call in history.calls if is_served(call))
         what = "operation" if is_all else " or ".join(kinds)
-        return _for_good(f"no {what} was answered ok after {show(since)}", over)
+        fields = {"operations": None if is_all else ",".join(sorted(kinds)), "time_ns": since}
+        message = f"no {what} was answered ok after {show(since)}"
+        return _for_good(Code.SERVICE_STOPPED, message, over, fields)
     begin = min((fault.start for fault in faults), default=history.end + 1)
-    for node, what, since in _silent_nodes(history, clients, (begin, over), patience):
-        return _for_good(f"clients at {node} got {what} after {show(since)}", over)
+    for node, f, since in _silent_nodes(history, clients, (begin, over), patience):
+        what = f"no {f} done" if f else "no answer"
+        fields = {"operations": f or None, "node": node, "time_ns": since}
+        message = f"clients at {node} got {what} after {show(since)}"
+        return _for_good(Code.NODE_STOPPED_SERVING, message, over, fields)
     return None
 
 
-def _for_good(what: str, over: Nanos) -> Violation:
+def _for_good(code: Code, what: str, over: Nanos, fields: Mapping[str, Any]) -> Violation:
     """`over` is when the last fault ended; 0 if there was none."""
     name = "never recovered" if over else "stopped working"
     why = f"the last fault was over at {show(over)}" if over else "there was no fault"
-    return Violation(Rule(name, f"the system {name}: {what}"), f"{what}, though {why}")
+    rule = Rule(code, name, f"the system {name}: {what}")
+    return Violation(rule, f"{what}, though {why}", fields={**fields, "after_faults": bool(over)})
 
 
 def _by_f(calls: Iterable[Call]) -> dict[str, list[Call]]:
@@ -123,8 +131,8 @@ def _silent(groups: Mapping[str, Sequence[Call]], over: Nanos, patience: Nanos) 
 def _silent_nodes(
     history: History, clients: Clients, faults: tuple[Nanos, Nanos], patience: Nanos
 ) -> Iterator[tuple[NodeId, str, Nanos]]:
-    """Nodes that serve no more, or not all that they did, while others do; each with what clients
-    got of it, and the time of the last answer.
+    """Nodes that serve no more, or not all that they did, while others do; each with the operation
+    that it stopped serving ("" for all), and the time of the last answer.
 
     Where only a leader serves, or a spare takes a node's place, that is as it should be. So only
     what every node served before the `faults` began is judged: each answered more than half of what
@@ -144,7 +152,7 @@ def _silent_nodes(
     of_all = [f for f in asked if all(serves(fs.get(f, [])) for fs in by_node.values())]
     for node, by_f in by_node.items():
         judged = {f: by_f[f] for f in of_all}
-        whole = {"no answer": [call for calls in judged.values() for call in calls]}
-        for groups in (whole, {f"no {f} done": calls for f, calls in judged.items()}):
-            for what, since in _silent(groups, over, patience).items():
-                yield node, what, since
+        whole = {"": [call for calls in judged.values() for call in calls]}
+        for groups in (whole, judged):
+            for f, since in _silent(groups, over, patience).items():
+                yield node, f, since

@@ -7,6 +7,7 @@ from msgspec import UNSET
 from weaklink.checker.base.op_queries import grouped, tally
 from weaklink.checker.base.violation import result_of
 from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK
 
@@ -29,7 +30,8 @@ class Stats:
             "by_node": tally(str(op.node) for op in done if op.node is not UNSET and op.type == OK),
             "by_error": tally(str(op.code) for op in done if op.error is not UNSET),
         }
-        return result_of(history, [], data, None if OK in data else "no operation was answered ok")
+        none_ok = Code.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered ok")
+        return result_of(history, [], data, None if OK in data else none_ok)
 
 
 def _outcome(call: Call) -> str:

@@ -28,6 +28,7 @@ from weaklink.checker.transactions.reads_from import BREAKS, Flaw, Observed, obs
 from weaklink.checker.transactions.solver import LevelResult, judge, judge_all
 from weaklink.harness.base.errors import nearest
 from weaklink.harness.contracts.checker import Budget, Result, Verdict, worst
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, TYPES
@@ -81,12 +82,11 @@ class Transactions:
             if self._initial is None:
                 return self._judged(asked, budget)
             if asked.over_lists and (len(asked.elements) or asked.is_write.any()):
-                return Result(
-                    Verdict.UNKNOWN, "lists are empty at first: a first value is for registers"
-                )
+                message = "lists are empty at first: a first value is for registers"
+                return Result.unknown(Code.MALFORMED_HISTORY.finding(message))
             return self._from_first(replace(asked, over_lists=False), budget)
         except Unfit as error:
-            return Result(Verdict.UNKNOWN, f"line {history.line(error.at)}: {error}")
+            return Result.unknown(error.finding(history))
 
     def _from_first(self, asked: Parts, budget: Budget) -> Result:
         """Where a first value is written again, a read of it may be of either. The history is
@@ -107,9 +107,8 @@ class Transactions:
                 break
         reads = "some reads may be of the first value, or of a write of the same value"
         if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(doubtful):
-            return Result(
-                Verdict.UNKNOWN, f"{reads}; of {len(results)} ways to take them, none fits"
-            )
+            message = f"{reads}; of {len(results)} ways to take them, none fits"
+            return Result.unknown(Code.AMBIGUOUS_HISTORY.finding(message, tried=len(results)))
         note = f"{reads}: it is invalid whichever way they are taken"
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
@@ -138,9 +137,11 @@ class Transactions:
         if counts := counts + Counter(flaw.name for flaw in allowed):
             data["allowed"] = dict(counts)
             data["statement"] += f" (allowed: {', '.join(f'{n:,} {k}' for k, n in counts.items())})"
-        if verdict != Verdict.INVALID:
+        if verdict == Verdict.VALID:
+            return Result(Verdict.VALID, None, data)
+        if verdict == Verdict.UNKNOWN:
             causes = (verdicts[level].cause for level in self._levels)
-            return Result(verdict, next(filter(None, causes), None), data)
+            return Result.unknown(next(filter(None, causes)), data)
         return _invalid(asked, flaws, cycles, data)
 
 

@@ -21,6 +21,7 @@ from weaklink.checker.transactions.isolation_levels import REPEATABLE, SERIALIZA
 from weaklink.checker.transactions.micro_ops import Parts
 from weaklink.checker.transactions.reads_from import BREAKS, Flaw
 from weaklink.harness.base.durations import show
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 
 MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
@@ -28,46 +29,56 @@ MOST_SHOWN = 6  # elements of a list, the newest
 
 KINDS = {"time": "rt", "session": "process"}  # as pictures call them
 ORDERS = {"-realtime": " by real time", "-process": " by process order"}  # ends of names
+
+
+def _rule(name: str, headline: str) -> Rule:
+    return Rule(Code.TRANSACTION_ANOMALY, name, headline)
+
+
 RULES = {  # by the name of the anomaly, or by what a cycle means where that says more
-    "phantom": Rule("a value from nowhere", "a transaction read a value that nobody wrote"),
-    "duplicate-elements": Rule("one append took effect twice", "one append took effect twice"),
-    "future-read": Rule(
+    "phantom": _rule("a value from nowhere", "a transaction read a value that nobody wrote"),
+    "duplicate-elements": _rule("one append took effect twice", "one append took effect twice"),
+    "future-read": _rule(
         "a read from the future", "a transaction read its own write before it made it"
     ),
-    "partial-append": Rule(
+    "partial-append": _rule(
         "an append without one before it in its transaction",
         "a transaction saw only part of another's appends",
     ),
-    "incompatible-order": Rule(
+    "incompatible-order": _rule(
         "two orders of one key", "two transactions saw the appends to a key in different orders"
     ),
-    "internal": Rule("a transaction contradicts itself", "a transaction did not see its own write"),
-    "unrepeatable": Rule(
+    "internal": _rule(
+        "a transaction contradicts itself", "a transaction did not see its own write"
+    ),
+    "unrepeatable": _rule(
         "two reads of one key differ", "a transaction read one key twice and got different values"
     ),
-    "lost-update": Rule(
+    "lost-update": _rule(
         "one of two writes did not see the other",
         "lost update: two transactions changed a key, and one did not see the other",
     ),
-    "G0": Rule("dirty write", "the writes of transactions took effect in contradictory orders"),
-    "G1a": Rule("aborted read", "a transaction read what an aborted one had written"),
-    "G1b": Rule("intermediate read", "a transaction read an intermediate value of another"),
-    "G1c": Rule(
+    "G0": _rule("dirty write", "the writes of transactions took effect in contradictory orders"),
+    "G1a": _rule("aborted read", "a transaction read what an aborted one had written"),
+    "G1b": _rule("intermediate read", "a transaction read an intermediate value of another"),
+    "G1c": _rule(
         "circular information flow", "transactions read each other's writes in an impossible order"
     ),
-    "G-single": Rule("read skew", "a transaction missed a write that it should have seen"),
-    "G-nonadjacent": Rule(
+    "G-single": _rule("read skew", "a transaction missed a write that it should have seen"),
+    "G-nonadjacent": _rule(
         "snapshots that do not fit", "transactions saw snapshots that contradict each other"
     ),
-    "G2-item": Rule("write skew", "write skew: transactions each missed what another wrote"),
-    "long fork": Rule("long fork", "long fork: two transactions saw two writes in opposite orders"),
-    "stale read": Rule(
+    "G2-item": _rule("write skew", "write skew: transactions each missed what another wrote"),
+    "long-fork": _rule(
+        "long fork", "long fork: two transactions saw two writes in opposite orders"
+    ),
+    "stale-read": _rule(
         "stale read", "stale read: a transaction missed a write committed before it began"
     ),
-    "a process does not see what it did": Rule(
+    "own-write-missed": _rule(
         "a process does not see what it did", "a client did not see its own earlier write"
     ),
-    "a lost write": Rule("a lost write", "a committed write was lost"),
+    "lost-write": _rule("a lost write", "a committed write was lost"),
 }
 WRITTEN = {
     "phantom": "which nobody wrote",
@@ -142,14 +153,14 @@ class Explanation:
             if ("rw", "rw") in pairwise([*kinds, kinds[0]]):
                 return "G2-item" + suffix, ""
             is_fork = len(kinds) == 4 and kinds.count("wr") == 2
-            return "G-nonadjacent" + suffix, "long fork" if is_fork else ""
+            return "G-nonadjacent" + suffix, "long-fork" if is_fork else ""
         if reads:
-            meaning = {"-realtime": "stale read", "-process": "a process does not see what it did"}
+            meaning = {"-realtime": "stale-read", "-process": "own-write-missed"}
             return "G-single" + suffix, meaning.get(suffix, "") if len(steps) == 2 else ""
         if "wr" in kinds:
             return "G1c" + suffix, ""
         is_lost = any(step.kind == "ww" and self._shown(step)[2] < 0 for step in steps)
-        return "G0" + suffix, "a lost write" if is_lost else ""
+        return "G0" + suffix, "lost-write" if is_lost else ""
 
     def _reason(self, step: Step) -> str:
         """Why a value was overwritten by the target of a step, and not the other way round."""
@@ -186,12 +197,13 @@ class Explanation:
         broken = level if level.isolation != REPEATABLE else Level(SERIALIZABLE, level.order)
         order = next((end for end in ORDERS if called.endswith(end)), "")
         rule = RULES[meaning or called.removesuffix(order)]
-        title = meaning or rule.name + ORDERS.get(order, "")
+        title = rule.name if meaning else rule.name + ORDERS.get(order, "")
         words = f"{called} ({title}), so not {broken.name}: {text}{self._who()}"
         marked = max(map(self._call, suspects), key=when_over)
         calls = sorted(map(self._call, self._named), key=when_over)
         others = [call for call in calls if call != marked]
-        return Violation(rule, words, marked, others, edges, kind=called)
+        fields = {"anomaly": called, "pattern": meaning or None, "level": broken.name}
+        return Violation(rule, words, marked, others, edges, kind=called, fields=fields)
 
     def _say(self, step: Step) -> tuple[str, str]:
         """Why one comes before the other: in a sentence, and beside an arrow."""

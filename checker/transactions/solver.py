@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions import graph_kernels
@@ -46,6 +47,7 @@ from weaklink.checker.transactions.isolation_levels import (
 )
 from weaklink.checker.transactions.reads_from import BREAKS, Flaw, Observed
 from weaklink.harness.contracts.checker import Budget, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 
 FEW = 5  # swaps of two writers before anything is inferred
 SWAPS = 300  # of two writers, before an order of two is tried for good
@@ -64,7 +66,7 @@ class LevelResult(Struct, frozen=True):
     order: Any = None
     flaw: Flaw | None = None
     proof: Proof | None = None
-    cause: str = ""
+    cause: Finding | None = None
 
 
 def judge(observed: Observed, level: Level, budget: Budget) -> LevelResult:
@@ -78,7 +80,7 @@ def judge(observed: Observed, level: Level, budget: Budget) -> LevelResult:
             return _searched(observed, level, budget)
         return _decided(observed, level)
     except TooWide as error:
-        return LevelResult(Verdict.UNKNOWN, cause=str(error))
+        return LevelResult(Verdict.UNKNOWN, cause=Code.SEARCH_LIMIT.finding(str(error)))
 
 
 def judge_all(
@@ -245,9 +247,10 @@ class _Search:
             pair = self._swapped(SWAPS)
             if isinstance(pair, LevelResult):
                 return pair
-            stopped = self._budget.expired() or (self._tries == most and "too hard")
-            if stopped:
+            if stopped := self._budget.expired():
                 return self.unknown(stopped)
+            if self._tries == most:
+                return self.unknown(Code.SEARCH_LIMIT.finding("too hard", limit=most))
             a, b = pair
             self._tries += 1
             tried.append((events.count, b, a))
@@ -314,7 +317,7 @@ class _Search:
             order, events.halves, seen.keys, apart, seen.versions, events.reads
         )
 
-    def unknown(self, stopped: str) -> LevelResult:
+    def unknown(self, stopped: Finding) -> LevelResult:
         """The verdict where the search may not go on."""
         cause = f"{stopped}: {self._tries} orders of two writers tried, none explains all reads"
-        return LevelResult(Verdict.UNKNOWN, cause=cause)
+        return LevelResult(Verdict.UNKNOWN, cause=replace(stopped, message=cause))

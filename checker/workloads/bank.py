@@ -13,7 +13,8 @@ from msgspec import Struct
 
 from weaklink.checker.base.op_queries import Unfit, answered, by_end, grouped
 from weaklink.checker.base.violation import Rule, Violation, edge, who
-from weaklink.checker.workloads.independent import KeyByKey, OfKey, shown
+from weaklink.checker.workloads.independent import NO_READS, KeyByKey, OfKey, shown
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
@@ -23,6 +24,12 @@ KINDS = {  # the name of the rule, and the field in which Jepsen reports the det
     NULL: ("account without a balance", "nils"),
     TOTAL: ("wrong total", "total"),
     NEGATIVE: ("negative balance", "negative"),
+}
+CODES = {
+    ACCOUNT: Code.BANK_UNKNOWN_ACCOUNT,
+    NULL: Code.BANK_MISSING_BALANCE,
+    TOTAL: Code.BANK_WRONG_TOTAL,
+    NEGATIVE: Code.BANK_NEGATIVE_BALANCE,
 }
 MOST_FITTING = 3  # transfers that may explain a difference
 
@@ -85,7 +92,7 @@ class Bank(KeyByKey):
                 f"the total is {total:,}, as in the first read (bank:{total} says so)"
             ]
         if not errors:
-            return OfKey(data, lacks=None if first else "no read of the accounts was answered")
+            return OfKey(data, lacks=None if first else NO_READS)
         data["first-error"] = _shown(errors[0])
         return OfKey(data, _wrong(errors, total, calls))
 
@@ -165,8 +172,11 @@ def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violat
         text += f" (and {formatting.several(more, 'more read')})"
     edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
     edges += [edge(read, half, "unseen", "the other before it") for half in halves]
-    rule = Rule(KINDS[error.type][0], f"a read of the accounts found {error.found}")
-    return Violation(rule, text, read, halves, edges)
+    rule = Rule(
+        CODES[error.type], KINDS[error.type][0], f"a read of the accounts found {error.found}"
+    )
+    fields = {KINDS[error.type][1]: error.detail, "expected_total": total, "count": len(errors)}
+    return Violation(rule, text, read, halves, edges, fields=fields)
 
 
 def _fitting(error: Error, total: int, calls: Sequence[Call]) -> list[Call]:

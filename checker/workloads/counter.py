@@ -8,7 +8,8 @@ from itertools import accumulate
 
 from weaklink.checker.base.op_queries import answered, by_end
 from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.independent import KeyByKey, OfKey, amount
+from weaklink.checker.workloads.independent import NO_READS, KeyByKey, OfKey, amount
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import several
 from weaklink.harness.history.history import Call, History
 
@@ -43,7 +44,7 @@ class Counter(KeyByKey):
         errors = [(read, row) for read, row in zip(reads, rows, strict=True) if row != sorted(row)]
         data = {"reads": rows, "errors": [row for _, row in errors]}
         if not errors:
-            return OfKey(data, lacks=None if reads else "no read was answered")
+            return OfKey(data, lacks=None if reads else NO_READS)
         return OfKey(data, _wrong(*errors[0], calls, len(errors)))
 
 
@@ -57,6 +58,7 @@ def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
 
 def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) -> Violation:
     lowest, value, highest = row
+    fields = {"value": value, "lower_bound": lowest, "upper_bound": highest, "count": count}
     more = in_all(count, "such reads")
     if lowest < highest:
         more += f"; anything from {lowest} to {highest} was possible"
@@ -67,10 +69,12 @@ def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) ->
         failed = [add for add in adds if add.is_failed and amount(add.invoke) > 0]
         if value <= highest + sum(amount(add.invoke) for add in failed):
             text += f", not counting {several(len(failed), 'failed add')}"
-        return Violation(Rule("too high", said), text + more, read)
+        rule = Rule(Code.COUNTER_TOO_HIGH, "too high", said)
+        return Violation(rule, text + more, read, fields=fields)
     text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
     said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
     last = by_end(add for add in answered(calls, "add") if add.end < read.invoke.time)[-1:]
     edges = [edge(add, read, "rt") for add in last]
     edges += [edge(read, add, "unseen", f"{value} is below {lowest}") for add in last]
-    return Violation(Rule("too low", said), text + more, read, last, edges)
+    rule = Rule(Code.COUNTER_TOO_LOW, "too low", said)
+    return Violation(rule, text + more, read, last, edges, fields=fields)

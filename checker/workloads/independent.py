@@ -7,12 +7,14 @@ from typing import Any
 
 import msgspec
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import Unfit, by_key
 from weaklink.checker.base.violation import DRAWN, Violation, of_keys, result_of
 from weaklink.checker.models.base import freeze
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -21,6 +23,7 @@ LISTED = 32  # errors of a kind that are listed; all are counted
 
 _PLAIN = frozenset({int, str})
 _SPLIT = " (--split key takes values [key value] apart)"
+NO_READS = Code.NO_SUCCESSFUL_OPERATIONS.finding("no read was answered", operation="read")
 
 
 class OfKey(Struct):
@@ -29,7 +32,7 @@ class OfKey(Struct):
 
     data: dict[str, Any]
     wrong: Violation | None = None
-    lacks: str | None = None
+    lacks: Finding | None = None
 
 
 class KeyByKey:
@@ -55,17 +58,19 @@ class KeyByKey:
                 raise Unfit(f"this workload has no {op.f}, but {known}", op.index)
             for group in by_key(calls):
                 if stopped := budget.expired():
-                    return Result(Verdict.UNKNOWN, f"{stopped}: {len(keys):,} keys judged")
+                    message = f"{stopped}: {len(keys):,} keys judged"
+                    return Result.unknown(replace(stopped, message=message))
                 with gc_paused():
                     keys[element(group[0].invoke.key)] = self.judge(group, history)
         except Unfit as error:
-            return Result(Verdict.UNKNOWN, f"line {history.line(error.at)}: {error}")
+            return Result.unknown(error.finding(history))
         return _result(history, keys)
 
 
 def _result(history: History, keys: dict[Any, OfKey]) -> Result:
     if not keys:
-        return Result(Verdict.UNKNOWN, "there is no operation of a client")
+        message = "there is no operation of a client"
+        return Result.unknown(Code.NO_SUCCESSFUL_OPERATIONS.finding(message))
     wrong = {key: one.wrong for key, one in keys.items() if one.wrong}
     if list(keys) == [UNSET]:
         data = keys[UNSET].data
@@ -73,8 +78,10 @@ def _result(history: History, keys: dict[Any, OfKey]) -> Result:
         results = {str(key): one.data for key, one in keys.items()}
         data = {"results": results, "failures": list(wrong)}
     if not wrong:
-        lacks = next((_of(key, one.lacks) for key, one in keys.items() if one.lacks), None)
-        return result_of(history, [], data, lacks)
+        for key, one in keys.items():
+            if one.lacks:
+                return Result.unknown(replace(one.lacks, message=_of(key, one.lacks.message)), data)
+        return Result(Verdict.VALID, None, data)
     key, first = next(iter(wrong.items()))
     cause, headline = _of(key, first.words), first.rule.headline + of_keys(key, len(wrong))
     return result_of(history, [*wrong.values()][:DRAWN], data, cause=cause, headline=headline)

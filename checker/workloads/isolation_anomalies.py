@@ -18,6 +18,7 @@ from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.workloads.independent import (
     LISTED,
+    NO_READS,
     KeyByKey,
     OfKey,
     element,
@@ -25,7 +26,8 @@ from weaklink.checker.workloads.independent import (
     in_order,
     shown,
 )
-from weaklink.harness.contracts.checker import Budget, Edge, Result, Verdict
+from weaklink.harness.contracts.checker import Budget, Edge, Result
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -53,13 +55,16 @@ class LongFork(KeyByKey):
             "early-read-count": sum(not read.seen for _, read in reads),
             "late-read-count": sum(read.seen == group for group, read in reads),
         }
-        if repeated or not reads:
-            return OfKey(data, lacks=repeated or "no read was answered")
+        if repeated:
+            return OfKey(data, lacks=Code.AMBIGUOUS_HISTORY.finding(repeated))
+        if not reads:
+            return OfKey(data, lacks=NO_READS)
         if forks := [fork for some in groups.values() for fork in _forks(some)]:
             data["forks"] = [[shown(read.call.last) for read in fork] for fork in forks[:LISTED]]
             return OfKey(data, _fork(*forks[0], writers, len(forks)))
         if sum(map(len, groups)) > len(frozenset().union(*groups)):
-            return OfKey(data, lacks="reads of groups that overlap were not compared")
+            message = "reads of groups that overlap were not compared"
+            return OfKey(data, lacks=Code.MALFORMED_HISTORY.finding(message))
         return OfKey(data)
 
 
@@ -123,7 +128,9 @@ def _fork(one: _Read, other: _Read, writers: Mapping[Hashable, Call], count: int
         edges.append(edge(writer, sees.call, "wr", name))
         edges.append(edge(lacks.call, writer, "rw", f"{name} is missing"))
     core = (one.call, *(writers[key] for key in (a, b) if key in writers))
-    rule = Rule("long fork", "long fork: two clients saw two writes in opposite orders")
+    rule = Rule(
+        Code.LONG_FORK, "long fork", "long fork: two clients saw two writes in opposite orders"
+    )
     return Violation(rule, text + in_all(count, "forks"), other.call, core, edges)
 
 
@@ -170,7 +177,7 @@ class CausalReverse(KeyByKey):
                 errors.append(row | {"missing": in_order(missing), "expected-count": due})
                 wrong = wrong or _unseen(read, latest, writes[missing[0]])
         data = {"errors": errors, "error-count": count}
-        return OfKey(data, wrong, None if reads else "no read was answered")
+        return OfKey(data, wrong, None if reads else NO_READS)
 
 
 class Comments(CausalReverse):
@@ -188,7 +195,13 @@ def _unseen(read: Call, latest: Call, write: Call) -> Violation:
         edge(read, write, "rw", f"{old} is missing"),
     )
     said = f"a read saw the write of {new}, but not the earlier write of {old}"
-    return Violation(Rule("earlier write missing", said), text, read, (write, latest), edges)
+    return Violation(
+        Rule(Code.EARLIER_WRITE_MISSING, "earlier write missing", said),
+        text,
+        read,
+        (write, latest),
+        edges,
+    )
 
 
 # Sequential: what one process wrote in order is seen in that order.
@@ -223,7 +236,7 @@ class Sequential(KeyByKey):
         }
         if bad:
             return OfKey(data, _gap(*bad[0], calls))
-        return OfKey(data, lacks=None if rows else "no read was answered")
+        return OfKey(data, lacks=None if rows else NO_READS)
 
 
 def _keyed(op: Op) -> tuple[Any, Any]:
@@ -248,7 +261,9 @@ def _gap(read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]) -> V
     text = f"{who(read)} found {later} of key {formatting.value(key)}, and then not what had been "
     text += "inserted before it"
     rule = Rule(
-        "earlier part missing", "a read saw a client's later insert, but not its earlier one"
+        Code.EARLIER_WRITE_MISSING,
+        "earlier part missing",
+        "a read saw a client's later insert, but not its earlier one",
     )
     writes = [c for c in calls if c.invoke.f != "read" and _is_of(c.invoke, key)]
     if len(writes) == len(parts):
@@ -284,7 +299,9 @@ class Causal(KeyByKey):
     def check(self, history: History, budget: Budget) -> Result:
         """Unknown where no operation was answered."""
         if not any(call.is_ok for call in history.calls):
-            return Result(Verdict.UNKNOWN, "no operation was answered")
+            return Result.unknown(
+                Code.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered")
+            )
         return super().check(history, budget)
 
     def judge(self, calls: Sequence[Call], history: History) -> OfKey:
@@ -305,25 +322,27 @@ class Causal(KeyByKey):
             before = None if last is None or last.last.position is UNSET else last.last.position
             if link not in (UNSET, "init", before):
                 error = f"is linked to {formatting.value(link)}, not to {formatting.value(before)}"
-                return _broken(call, last, "wrong link", error)
+                return _broken(call, last, Code.CAUSAL_WRONG_LINK, "wrong link", error)
             if op.f == "write":
                 value = op.value
             elif (op.value or 0) != value:
                 if op.value not in pending:
                     error = f"returned {formatting.value(op.value)}, not {formatting.value(value)}"
-                    return _broken(call, last, "wrong value", error)
+                    return _broken(call, last, Code.CAUSAL_WRONG_VALUE, "wrong value", error)
                 value = op.value
                 pending.remove(value)
             last = call
-        lacks = "no operation says what it is linked to" if last and not has_links else None
-        return OfKey({}, lacks=lacks)
+        no_links = Code.MISSING_FIELD.finding(
+            "no operation says what it is linked to", field="link"
+        )
+        return OfKey({}, lacks=no_links if last and not has_links else None)
 
 
-def _broken(call: Call, last: Call | None, name: str, error: str) -> OfKey:
+def _broken(call: Call, last: Call | None, code: Code, name: str, error: str) -> OfKey:
     before = () if last is None else (last,)
     edges = tuple(edge(one, call, "process", "the one before") for one in before)
     text = f"{who(call)}'s {call.invoke.f} {error}"
-    rule = Rule(name, f"causal order is broken: a {call.invoke.f} {error}")
+    rule = Rule(code, name, f"causal order is broken: a {call.invoke.f} {error}")
     return OfKey({"error": text}, Violation(rule, text, call, before, edges))
 
 
@@ -353,10 +372,13 @@ class WriteSkew(KeyByKey):
             "illegal": {str(key): len(oks) for key, oks in illegal.items()},
         }
         if not illegal:
-            return OfKey(data, lacks=None if legal else "no insert succeeded")
+            lacks = Code.NO_SUCCESSFUL_OPERATIONS.finding("no insert succeeded", operation="insert")
+            return OfKey(data, lacks=None if legal else lacks)
         key, (one, other, *_) = next(iter(illegal.items()))
         text = f"{who(one)} and {who(other)} both inserted a row of key {formatting.value(key)}, "
         text += "which each does only if there is none" + in_all(len(illegal), "such keys")
         edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
         said = "write skew: two transactions both inserted a row, where only one may"
-        return OfKey(data, Violation(Rule("write skew", said), text, other, (one,), edges))
+        return OfKey(
+            data, Violation(Rule(Code.WRITE_SKEW, "write skew", said), text, other, (one,), edges)
+        )

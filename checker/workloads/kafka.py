@@ -27,6 +27,7 @@ from weaklink.checker.workloads.independent import (
     shown,
 )
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
@@ -75,24 +76,28 @@ class Kafka(KeyByKey):
         errors += [*_between(logs, every, history), *_cycles(logs)]
         allowed = ALLOWED | (REBALANCED if answered(calls, "subscribe") else frozenset())
         unseen = _unseen(logs)
-        bad = [error for error in errors if error.rule.name not in allowed]
+        bad = [error for error in errors if error.type not in allowed]
         bad += _missing(logs, unseen, _emptied(every))
         data = _report(errors, bad, unseen) | {"info-txn-causes": _causes(logs)}
         if history.timed:
             data["worst-realtime-lag"] = _worst_lag(every)
         if bad:
             return OfKey(data, replace(bad[0], words=bad[0].words + in_all(len(bad), "errors")))
-        lacks = None if logs.readers else "nothing was polled"
+        no_polls = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was polled", operation="poll")
+        lacks = None if logs.readers else no_polls
         if count := sum(map(len, unseen.values())):
-            lacks = f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
+            text = f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
+            lacks = Code.NO_FINAL_READ.finding(text, count=count)
         if nowhere := next((m for m in logs.readers if m not in logs.writer), None):
-            lacks = f"{_message(*nowhere)} was polled, and the history has no send of it"
+            text = f"{_message(*nowhere)} was polled, and the history has no send of it"
+            lacks = Code.INCOMPLETE_HISTORY.finding(text, key=nowhere[0])
         return OfKey(data, lacks=lacks)
 
 
 class Error(Violation, frozen=True, kw_only=True):
     """One contradiction, with the `detail` that Jepsen reports of it."""
 
+    type: str  # Jepsen's name for the anomaly.
     detail: dict[str, Any]
 
 
@@ -113,10 +118,10 @@ class Txn(Struct, frozen=True, eq=False):
 
 def _report(errors: Sequence[Error], bad: Sequence[Error], unseen: Unseen) -> dict[str, Any]:
     """Each kind of error, as Jepsen reports it."""
-    by_type = grouped(errors, lambda error: error.rule.name)
+    by_type = grouped(errors, lambda error: error.type)
     data: dict[str, Any] = {
         "error-types": sorted([*by_type, *(["unseen"] if unseen else [])]),
-        "bad-error-types": sorted({error.rule.name for error in bad}),
+        "bad-error-types": sorted({error.type for error in bad}),
     }
     for name, some in sorted(by_type.items()):
         data[name] = {"count": len(some), "errs": list(map(_shown, some[:LISTED]))}
@@ -134,7 +139,9 @@ def _error(name: str, txns: Sequence[Txn], text: str, detail: dict[str, Any], *k
     *others, at = calls = [txn.call for txn in txns]
     edges = list(map(edge, calls, [*calls[1:], calls[0]], kinds or ["process"]))
     said = next(words for part, words in HEADLINES.items() if part in name)
-    return Error(Rule(name, said), f"{name}: {text}", at, others, edges, detail=detail)
+    rule, fields = Rule(Code.KAFKA_ANOMALY, name, said), {"anomaly": name}
+    words = f"{name}: {text}"
+    return Error(rule, words, at, others, edges, fields=fields, type=name, detail=detail)
 
 
 def _shown(error: Error) -> dict[str, Any]:

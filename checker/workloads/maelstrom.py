@@ -13,6 +13,7 @@ from weaklink.checker.base.violation import Rule, Violation, result_of, who
 from weaklink.checker.workloads.independent import KeyByKey, OfKey, amount
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.history import Call, History
 
 MALFORMED = "malformed"  # the code of an answer that lacks something
@@ -30,7 +31,9 @@ class Answers:
         if not wrong:
             return Result(Verdict.VALID, data={MALFORMED: 0})
         first = wrong[0].last
-        rule = Rule("malformed answer", f"{first.node} sent a malformed answer")
+        rule = Rule(
+            Code.MALFORMED_RESPONSE, "malformed answer", f"{first.node} sent a malformed answer"
+        )
         violation = Violation(rule, f"node {first.node} {first.error[1]}", wrong[0])
         more = f" ({len(wrong) - 1:,} more such answers)" if len(wrong) > 1 else ""
         cause = f"line {history.line(first.index)}: {violation.words}{more}"
@@ -53,7 +56,9 @@ class OkFraction:
             return Result(Verdict.VALID, None, data)
         cause = f"{fraction:.3%} of all operations came out ok, and not {self._least:.3%}"
         said = f"only {fraction:.1%} of all operations succeeded"
-        return result_of(history, [Violation(Rule("too few ok", said), cause)], data)
+        return result_of(
+            history, [Violation(Rule(Code.SUCCESS_RATE_TOO_LOW, "too few ok", said), cause)], data
+        )
 
 
 class Echo(KeyByKey):
@@ -68,11 +73,12 @@ class Echo(KeyByKey):
         wrong = [call for call in heard if call.result != call.invoke.value]
         data = {"errors": len(wrong)}
         if not wrong:
-            return OfKey(data, lacks=None if heard else "nothing was echoed")
+            lacks = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was echoed", operation="echo")
+            return OfKey(data, lacks=None if heard else lacks)
         first = wrong[0]
         text = f"{who(first)} said {first.invoke.value!r} and heard {first.result!r}"
         said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
-        return OfKey(data, Violation(Rule("wrong echo", said), text, first))
+        return OfKey(data, Violation(Rule(Code.WRONG_ECHO, "wrong echo", said), text, first))
 
 
 class Broadcast(EveryRead):
@@ -119,9 +125,10 @@ class LastSum(KeyByKey):
             "errors": [[call.last.node, call.result] for call in wrong],
         }
         if not wrong:
-            return OfKey(data, lacks=None if last else "nobody read the counter at the end")
+            lacks = Code.NO_FINAL_READ.finding("nobody read the counter at the end")
+            return OfKey(data, lacks=None if last else lacks)
         first = wrong[0]
         ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
         text = f"{first.last.node} answered {first.result} at the end, and the sum is {ranges}"
         said = f"the counter ended at {first.result}, but the additions come to {ranges}"
-        return OfKey(data, Violation(Rule("wrong sum", said), text, first))
+        return OfKey(data, Violation(Rule(Code.WRONG_FINAL_SUM, "wrong sum", said), text, first))

@@ -12,6 +12,7 @@ from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.workloads.independent import KeyByKey, OfKey
 from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.history import Call, History
 
 STUCK = 20  # acquires that are refused one after the other
@@ -60,8 +61,12 @@ class Mutex(KeyByKey):
         if old:
             return OfKey(data, _stale(*old[0], len(old)))
         runs_out = self._sessions or self._lease is not None
-        stuck = None if runs_out or not held else _stuck(calls, held)
-        return OfKey(data, lacks=stuck if held else "nobody got the lock")
+        if not held:
+            lacks = Code.NO_SUCCESSFUL_OPERATIONS.finding(
+                "nobody got the lock", operation="acquire"
+            )
+            return OfKey(data, lacks=lacks)
+        return OfKey(data, lacks=None if runs_out else _stuck(calls, held))
 
     def _held(self, calls: Sequence[Call]) -> list[Held]:
         held: list[Held] = []
@@ -91,11 +96,15 @@ class Mutex(KeyByKey):
             edge(first.acquire, second.acquire, "rt", "held the lock"),
             edge(second.acquire, first.acquire, "order", "held it, too"),
         )
-        rule = Rule("two holders", "the lock was granted before its holder had released it")
+        rule = Rule(
+            Code.TWO_LOCK_HOLDERS,
+            "two holders",
+            "the lock was granted before its holder had released it",
+        )
         return Violation(rule, text, second.acquire, (first.acquire,), edges)
 
 
-def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> str | None:
+def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> Finding | None:
     """Who may have taken the lock along, where it was refused to everybody afterwards."""
     last = held[-1].since
     refused = [call for call in calls if call.is_failed and call.invoke.time > last]
@@ -103,7 +112,8 @@ def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> str | None:
     if not lost or sum(call.last.code == "busy" for call in refused) < STUCK:
         return None
     why = f"{who(lost[-1])} had no answer to its {lost[-1].invoke.f}, and may hold it for ever"
-    return f"nobody got the lock after {show(last)}: {why}. Let it run out by itself, if it can"
+    message = f"nobody got the lock after {show(last)}: {why}. Let it run out by itself, if it can"
+    return Code.LOCK_ABANDONED.finding(message, time_ns=last, index=lost[-1].invoke.index)
 
 
 def _overlapping(held: Sequence[Held]) -> list[tuple[Held, Held]]:
@@ -133,4 +143,6 @@ def _stale(before: Call, call: Call, count: int) -> Violation:
     text += f"with {before.result}" + in_all(count, "such tokens")
     edges = (edge(before, call, "rt"), edge(call, before, "order", "its token is no higher"))
     said = f"the lock gave out the fencing token {call.result} after {before.result}"
-    return Violation(Rule("old token", said), text, call, (before,), edges)
+    return Violation(
+        Rule(Code.TOKEN_NOT_INCREASING, "old token", said), text, call, (before,), edges
+    )

@@ -9,10 +9,13 @@ from typing import Any
 from weaklink.checker.base.op_queries import answered, by_end, calls_of, grouped
 from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
 from weaklink.checker.workloads.independent import KeyByKey, OfKey, element, elements, in_order
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
 EMPTY = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
+_NO_ENQUEUES = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was put in", operation="enqueue")
+_NO_DEQUEUES = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken out", operation="dequeue")
 
 Taken = tuple[Hashable, Call]
 
@@ -63,7 +66,7 @@ class TotalQueue(KeyByKey):
         if kinds["duplicated"] and not self._duplicates:
             return OfKey(data, _twice(kinds["duplicated"], taken))
         if not lost:
-            return OfKey(data, lacks=None if acked else "nothing was put in")
+            return OfKey(data, lacks=None if acked else _NO_ENQUEUES)
         if lacks := _may_be_elsewhere(lost.total(), calls, max(call.end for call in acked)):
             return OfKey(data, lacks=lacks)
         unsure = [call for call in calls if call.invoke.f == "dequeue" and call.is_unsure]
@@ -95,21 +98,28 @@ def _twice(duplicated: Counter[Hashable], taken: Sequence[Taken]) -> Violation:
     text += in_all(len(duplicated), "such values")
     first = [take for take in takes if take is not takes[-1]]  # one drain may have it twice
     values = formatting.few([formatting.value(value) for value in duplicated])
-    rule = Rule("taken twice", f"the queue delivered {values} more than once")
+    rule = Rule(
+        Code.DUPLICATE_DELIVERY, "taken twice", f"the queue delivered {values} more than once"
+    )
     return Violation(rule, text, takes[-1], first)
 
 
 def _strange(name: str, value: Hashable) -> Rule:
-    return Rule(name, f"the queue delivered {formatting.value(value)}, which had not been put in")
+    return Rule(
+        Code.ELEMENT_UNEXPECTED,
+        name,
+        f"the queue delivered {formatting.value(value)}, which had not been put in",
+    )
 
 
-def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> str | None:
+def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> Finding | None:
     """Why values that did not come out need not be lost; `last`: when the last was put in."""
     missing = f"{formatting.several(lost, 'acknowledged value')} never came out"
     if any(call.invoke.f == "drain" and call.is_unsure for call in calls):
-        return f"{missing}, but a drain had no answer"
+        return Code.AMBIGUOUS_HISTORY.finding(f"{missing}, but a drain had no answer", count=lost)
     if not any(call.invoke.time >= last and _found_nothing_more(call) for call in calls):
-        return f"{missing}, but nobody emptied the queue after the last was put in"
+        message = f"{missing}, but nobody emptied the queue after the last was put in"
+        return Code.NO_FINAL_READ.finding(message, count=lost)
     return None
 
 
@@ -128,7 +138,9 @@ def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call])
     text += in_all(lost.total(), "such values")
     edges = (edge(put, last, "rt"), edge(last, put, "unseen", f"{value} is not there"))
     said = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
-    return Violation(Rule("lost value", said), text, last, (put,), edges, lost=put)
+    return Violation(
+        Rule(Code.ELEMENT_LOST, "lost value", said), text, last, (put,), edges, lost=put
+    )
 
 
 class UnorderedQueue(KeyByKey):
@@ -153,7 +165,7 @@ class UnorderedQueue(KeyByKey):
                 return OfKey({"error": f"can't dequeue {value}"}, wrong)
             before.append(take)
         left = in_order(v for v, some in called.items() for _ in some[len(out.get(v, ())) :])
-        return OfKey({"final-queue": left}, lacks=None if out else "nothing was taken out")
+        return OfKey({"final-queue": left}, lacks=None if out else _NO_DEQUEUES)
 
 
 def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Call]) -> Violation:
@@ -168,7 +180,9 @@ def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Ca
         )
         said = f"the queue delivered {formatting.value(value)} more often than it was put in"
         others = (*(other for other in before if other is not take), *puts)
-        return Violation(Rule("taken twice", said), text, take, others, edges)
+        return Violation(
+            Rule(Code.DUPLICATE_DELIVERY, "taken twice", said), text, take, others, edges
+        )
     if not puts:
         text += ", which nobody had put in"
         return Violation(_strange("value from nowhere", value), text, take)

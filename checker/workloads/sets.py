@@ -22,6 +22,7 @@ from weaklink.checker.workloads.independent import (
     shown,
 )
 from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats import edn
 from weaklink.harness.history.history import Call, History
@@ -47,7 +48,7 @@ class LastRead(KeyByKey):
         reads = answered(calls, "read")
         data: dict[str, Any] = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
         if not reads:
-            return OfKey(data, lacks="the set was never read")
+            return OfKey(data, lacks=Code.NO_FINAL_READ.finding("the set was never read"))
         last = max(reads, key=lambda call: call.end)
         seen = set(elements(last))
         lost = [e for e, add in acked.items() if e not in seen and _is_over(add, last)]
@@ -61,12 +62,15 @@ class LastRead(KeyByKey):
         data |= {name: intervals(some) for name, some in kinds.items()}
         if lost:
             said = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
-            rule, add = Rule("lost element", said), acked[lost[0]]
+            rule, add = Rule(Code.ELEMENT_LOST, "lost element", said), acked[lost[0]]
             return OfKey(data, replace(_absent(rule, last, lost, add), lost=add))
         if kinds["unexpected"]:
             text = f"{who(last)} read what nobody had tried to add: {_few(kinds['unexpected'])}"
             said = f"the set holds {_few(kinds['unexpected'])}, which nobody had added"
-            return OfKey(data, Violation(Rule("unexpected element", said), text, last))
+            return OfKey(
+                data,
+                Violation(Rule(Code.ELEMENT_UNEXPECTED, "unexpected element", said), text, last),
+            )
         return OfKey(data)
 
 
@@ -131,7 +135,8 @@ class EveryRead(KeyByKey):
             return OfKey(data, _missed(lost or stale, attempted))
         if repeated:
             return OfKey(data, _twice(calls, repeated))
-        return OfKey(data, lacks=None if stable else "no read shows what was added")
+        lacks = Code.NO_FINAL_READ.finding("no read shows what was added")
+        return OfKey(data, lacks=None if stable else lacks)
 
 
 class Element(Struct, frozen=True):
@@ -221,7 +226,8 @@ def _missed(some: Sequence[Element], attempted: Sequence[Element]) -> Violation:
     assert one.known is not None and one.absent is not None
     what = "lost" if is_lost else "missing from a read after they had been added"
     name = "lost element" if is_lost else "stale element"
-    rule = Rule(name, f"{len(some):,} of {len(attempted):,} elements {what}")
+    code = Code.ELEMENT_LOST if is_lost else Code.ELEMENT_STALE
+    rule = Rule(code, name, f"{len(some):,} of {len(attempted):,} elements {what}")
     wrong = _absent(rule, one.absent, [each.value for each in some], one.known)
     if others := set(elements(one.absent)) - {element(each.value) for each in attempted}:
         words = f"{wrong.words}; it read {_few(others)}, which nobody had added"
@@ -236,7 +242,7 @@ def _absent(rule: Rule, read: Call, values: Sequence[Any], known: Call) -> Viola
     text = f"{who(read)} did not read {value}, though {who(known)} {saw} before"
     text += in_all(len(values), f"{rule.name}s: {_few(values)}")
     edges = (edge(known, read, "rt"), edge(read, known, "unseen", f"{value} is missing"))
-    return Violation(rule, text, read, (known,), edges)
+    return Violation(rule, text, read, (known,), edges, fields={"count": len(values)})
 
 
 def _twice(calls: Sequence[Call], repeated: Collection[Hashable]) -> Violation:
@@ -245,7 +251,7 @@ def _twice(calls: Sequence[Call], repeated: Collection[Hashable]) -> Violation:
     text = f"{who(read)} read {formatting.value(value)} more than once"
     said = f"a read returned {_few(repeated)} more than once"
     more = in_all(len(repeated), "such elements")
-    return Violation(Rule("duplicate", said), text + more, read)
+    return Violation(Rule(Code.ELEMENT_DUPLICATED, "duplicate", said), text + more, read)
 
 
 def _few(values: Iterable[Any]) -> str:

@@ -22,6 +22,8 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from weaklink.checker.base.op_queries import (
     first_from,
     greatest_before,
@@ -43,27 +45,52 @@ from weaklink.harness.analysis.fault_intervals import intervals
 from weaklink.harness.base.durations import MS, show
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import History
 
 CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
 OF_LOGS = ("Z7", "Z8", "Z9")
 
-REORDERED = Rule("write reordered", "two writes took effect in the wrong order", "Z1")
-STALE_SYNC = Rule("stale sync", "a sync missed a write that had been acknowledged", "Z1")
-IN_SESSION = Rule(
-    "write reordered in its session", "a session's writes took effect out of order", "Z2"
+REORDERED = Rule(
+    Code.WRITES_REORDERED, "write reordered", "two writes took effect in the wrong order", "Z1"
 )
-OWN_WRITE = Rule("missed its own write", "a client did not see its own write", "Z2")
-READ_BACK = Rule("read moved back", "a client read older data than it had already seen", "Z2")
+STALE_SYNC = Rule(
+    Code.STALE_SYNC, "stale sync", "a sync missed a write that had been acknowledged", "Z1"
+)
+IN_SESSION = Rule(
+    Code.SESSION_WRITES_REORDERED,
+    "write reordered in its session",
+    "a session's writes took effect out of order",
+    "Z2",
+)
+OWN_WRITE = Rule(
+    Code.OWN_WRITE_MISSED, "missed its own write", "a client did not see its own write", "Z2"
+)
+READ_BACK = Rule(
+    Code.NON_MONOTONIC_READ,
+    "read moved back",
+    "a client read older data than it had already seen",
+    "Z2",
+)
 SYNC_BACK = Rule(
-    "sync moved back", "a sync confirmed older data than its client had already seen", "Z2"
+    Code.NON_MONOTONIC_SYNC,
+    "sync moved back",
+    "a sync confirmed older data than its client had already seen",
+    "Z2",
 )
 FORESEEN = Rule(
-    "write seen before it was called", "a client saw a write before anybody had asked for it", "Z4"
+    Code.FUTURE_VALUE,
+    "write seen before it was called",
+    "a client saw a write before anybody had asked for it",
+    "Z4",
 )
-STALE = Rule("stale after sync", "a client read stale data after a sync", "Z5")
-EARLY = Rule("session ended early", "a session expired before its timeout", "Z9")
+STALE = Rule(
+    Code.STALE_READ_AFTER_SYNC, "stale after sync", "a client read stale data after a sync", "Z5"
+)
+EARLY = Rule(
+    Code.SESSION_EXPIRED_EARLY, "session ended early", "a session expired before its timeout", "Z9"
+)
 
 
 class ZooKeeperGuarantee:
@@ -81,10 +108,10 @@ class ZooKeeperGuarantee:
         with gc_paused():
             known = Witness(history)
             result = _by_zxids(known, budget) if known.told else ordered(known, budget)
-            if known.log.why is not None and WRONG_NUMBER.name in result.data.get("names", ()):
+            if known.log.why is not None and result.has_code(WRONG_NUMBER.code):
                 # A service that shows no log may number its znodes in the other way.
                 again = _by_zxids(known, budget, by_creates=True)
-                result = result if WRONG_NUMBER.name in again.data["names"] else again
+                result = result if again.has_code(WRONG_NUMBER.code) else again
             return stated(result, known, budget)
 
 
@@ -104,7 +131,8 @@ def _by_zxids(known: Witness, budget: Budget, *, by_creates: bool = False) -> Re
     ):
         violations += rules
         if stopped := budget.expired():
-            lacks = f"{stopped}: not all rules judged, those that were all hold"
+            message = f"{stopped}: not all rules judged, those that were all hold"
+            lacks = replace(stopped, message=message)
             break
     violations.sort(key=_when)
     not_judged = _not_judged(log, watches)
@@ -122,7 +150,10 @@ def _by_zxids(known: Witness, budget: Budget, *, by_creates: bool = False) -> Re
     }
     drawn = [shown(one, known.requests) for one in _various(violations)]
     result = result_of(known.history, drawn, data, lacks)
-    return with_others(result, len(violations) - 1, "violation", "violations") if drawn else result
+    if not drawn:
+        return result
+    result = replace(result, findings=tuple(one.finding for one in _first_of_each_rule(violations)))
+    return with_others(result, len(violations) - 1, "violation", "violations")
 
 
 def _not_judged(log: Log, watches: Watches) -> dict[str, str]:
@@ -145,9 +176,13 @@ def _when(violation: Violation) -> tuple[int, int]:
     return line, CLAUSES.index(violation.rule.clause)
 
 
+def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
+    return [group[0] for group in grouped(violations, lambda one: one.rule).values()]
+
+
 def _various(violations: Sequence[Violation]) -> list[Violation]:
     """Those to be drawn: the first of each name, then others."""
-    firsts = [alike[0] for alike in grouped(violations, lambda one: one.rule.name).values()]
+    firsts = _first_of_each_rule(violations)
     return [*firsts, *(one for one in violations[: 2 * DRAWN] if one not in firsts)][:DRAWN]
 
 
@@ -247,12 +282,21 @@ def _session(chain: Sequence[Request], last_write: LastWrite, own: int) -> Itera
             sync, synced = r, write
 
 
+def _operation_class(r: Request) -> str:
+    return "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
+
+
 def _older_than_session(r: Request, own: int) -> Violation:
     words = f"{who(r)} was answered from zxid {zxid(r.position)}, but its session was only made at "
-    which = "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
+    which = _operation_class(r)
     did = "client read data" if r.kind == READ else f"{which} was answered"
-    rule = Rule(f"{which} older than its session", f"a {did} from before its session began", "Z2")
-    return Violation(rule, f"{words}zxid {zxid(own)}", r)
+    rule = Rule(
+        Code.STATE_OLDER_THAN_SESSION,
+        f"{which} older than its session",
+        f"a {did} from before its session began",
+        "Z2",
+    )
+    return Violation(rule, f"{words}zxid {zxid(own)}", r, fields={"operation": which})
 
 
 def _is_back(r: Request, top: Request) -> bool:
@@ -282,11 +326,12 @@ def _back(r: Request, top: Request) -> Violation:
         words = f"{who(r)} was answered from zxid {p}, {though}"
         if r.node is not None and top.node is not None and r.node != top.node:
             said = f"{rule.headline} after it moved to another server"
-            rule = Rule(f"{rule.name} after a move", said, "Z6")
+            rule = Rule(Code.NON_MONOTONIC_AFTER_MOVE, f"{rule.name} after a move", said, "Z6")
         elif r.kind == READ and top.kind == WRITE:
             rule = OWN_WRITE
     edges = edge(top, r, *IN_TURN), edge(r, top, "rw", f"{p} is before {q}")
-    return Violation(rule, words, r, (top,), edges, last_line(r, top))
+    fields = {"operation": _operation_class(r)}
+    return Violation(rule, words, r, (top,), edges, last_line(r, top), fields=fields)
 
 
 def ended_early(known: Witness, closed: Mapping[str, int]) -> Iterator[Violation]:

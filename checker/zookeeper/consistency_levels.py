@@ -29,6 +29,7 @@ from weaklink.checker.zookeeper.session_order import REGISTER, Chains
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_DATA, Replay
 from weaklink.checker.zookeeper.write_matching import Witness
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import History
 
@@ -43,7 +44,7 @@ OF_WATCHES = frozenset({"W1", "W2", "W3", "W4", "W5", "W6"})
 OF_ORDER = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})  # no order explains it
 OF_REAL_TIME = frozenset({"Z1", "Z4", "Z5"})
 # The one way to break Z1 that leaves no order.
-TWICE = Rule("zxid used twice", "two writes were given the same zxid", "Z1")
+TWICE = Rule(Code.ZXID_REUSED, "zxid used twice", "two writes were given the same zxid", "Z1")
 MOST_SEARCHED = 3000  # configurations, where zxids have shown the guarantee to be broken
 
 HELD = {
@@ -123,36 +124,37 @@ def _above(own: Result) -> Result:
     guarantee breaks it too; of watches, logs and the end of sessions it says nothing."""
     broken = own.data.get("violations")
     if own.verdict == Verdict.INVALID and (broken is None or OF_ORDER & set(broken)):
-        return Result(Verdict.INVALID, own.cause)
-    return Result(Verdict.UNKNOWN, own.cause)
+        return own
+    return replace(own, verdict=Verdict.UNKNOWN)
 
 
 def _linearizable(known: Witness, budget: Budget) -> Result:
     """Linearizability of a history that keeps the guarantee."""
     history, log = known.history, known.log
     if known.foreign:
-        return Result(
-            Verdict.UNKNOWN, f"the requests of {', '.join(known.foreign)} are not in the history"
-        )
+        message = f"the requests of {', '.join(known.foreign)} are not in the history"
+        return Result.unknown(Code.INCOMPLETE_HISTORY.finding(message))
     if (fs := {r.f for r in known.requests}) <= REGISTER:
         if "sync" in fs:  # it changes nothing that registers could tell
             history = History([op for op in history.ops if op.f != "sync"])
         return Linearizable(CasRegister()).check(history, budget)
     if not known.told:
-        return Result(Verdict.UNKNOWN, "the answers name no zxid")
-    if not log.is_whole:
-        return Result(
-            Verdict.UNKNOWN, log.why or "the nodes' logs do not go back to the first entry"
+        return Result.unknown(
+            Code.MISSING_FIELD.finding("the answers name no zxid", field="position")
         )
-    stale = first_stale(known)
-    return Result(Verdict.VALID) if stale is None else Result(Verdict.INVALID, stale)
+    if not log.is_whole:
+        message = log.why or "the nodes' logs do not go back to the first entry"
+        return Result.unknown(Code.INCOMPLETE_HISTORY.finding(message))
+    if stale := first_stale(known):
+        return Result.invalid(Code.REAL_TIME_CONFLICT.finding(stale))
+    return Result(Verdict.VALID)
 
 
 def _sequential(own: Result, known: Witness, budget: Budget) -> Result:
     """Sequential consistency of a history that does not keep the guarantee."""
     broken = set(own.data.get("violations", ())) - OF_WATCHES
     if known.told and own.verdict == Verdict.INVALID and broken <= OF_REAL_TIME:
-        if TWICE.name not in own.data["names"]:
+        if not own.has_code(TWICE.code):
             return Result(Verdict.VALID)  # the order of the zxids is one
     return ordered(known, budget, MOST_SEARCHED if known.told else MOST_REMEMBERED, real_time=False)
 
@@ -239,11 +241,12 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
     out, and so are refusals and whether a znode is there at all.
     """
     if known.foreign:
-        return Result(Verdict.UNKNOWN, f"the history has {', '.join(known.foreign)}")
+        message = f"the history has {', '.join(known.foreign)}"
+        return Result.unknown(Code.MALFORMED_HISTORY.finding(message))
     try:
         chains = Chains(known.requests, real_time=False)
     except Unfit as error:
-        return Result(Verdict.UNKNOWN, str(error))
+        return Result.unknown(error.finding())
     twice = {place for (place, _), links in chains.writers.items() if len(links) > 1}
     looks: dict[Hashable, dict[int, list[Look]]] = {}  # by place and chain
     for c, link in ((c, one) for c, chain in enumerate(chains.chains) for one in chain if one.must):
@@ -251,7 +254,8 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
         if (seen := chains.shown(link)) and seen[0] not in twice:
             if seen[1] is not None and seen not in chains.writers:
                 cause = f"{who(link.request)} was told what nobody had written"
-                return Result(Verdict.INVALID, cause, dict.fromkeys(GUARANTEES, Verdict.INVALID))
+                finding = Code.UNWRITTEN_VALUE.finding(cause)
+                return Result.invalid(finding, dict.fromkeys(GUARANTEES, Verdict.INVALID))
             if seen[1] is None and not chains.is_plain:
                 continue
             mine.insert(0, (False, seen[0], INITIAL if seen[1] is None else seen[1]))
@@ -262,13 +266,13 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
     if all(_has_order(sessions, pairwise) for sessions in places):
         if not twice:
             return Result(Verdict.VALID, None, dict.fromkeys(GUARANTEES, Verdict.VALID))
-        return Result(Verdict.UNKNOWN, f"at {len(twice)} places a value was written more than once")
+        message = f"at {len(twice)} places a value was written more than once"
+        return Result.unknown(Code.AMBIGUOUS_HISTORY.finding(message, count=len(twice)))
     verdicts = {name: _judge_one(places, wrote, budget) for name, wrote in GUARANTEES.items()}
     broken = [name for name, verdict in verdicts.items() if verdict == Verdict.INVALID]
     what = ", ".join(broken) if broken else "together, the session guarantees"
-    return Result(
-        Verdict.INVALID, f"{what} {'does' if len(broken) == 1 else 'do'} not hold", verdicts
-    )
+    message = f"{what} {'does' if len(broken) == 1 else 'do'} not hold"
+    return Result.invalid(Code.NO_VALID_ORDER.finding(message, guarantees=broken), verdicts)
 
 
 def _judge_one(places: list[list[list[Look]]], wrote: tuple[bool, bool], budget: Budget) -> Verdict:

@@ -35,21 +35,50 @@ from weaklink.checker.zookeeper.tree import (
 )
 from weaklink.checker.zookeeper.write_matching import Witness, is_of
 from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.op import code_of
 
 UPDATES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 MOST_CAUSES = 3  # requests that are shown beside a reply that differs
 
-DIFFERS = Rule("reply differs from the state", "a reply does not match what the log says", "Z3")
-UNCOMMITTED = Rule("state never committed", "a client read data that was never committed", "Z7")
-AFTER_END = Rule(
-    "request after its session's end", "a request was served after its session had ended", "Z9"
+DIFFERS = Rule(
+    Code.REPLY_DIFFERS_FROM_LOG,
+    "reply differs from the state",
+    "a reply does not match what the log says",
+    "Z3",
 )
-OUTLIVED = Rule("ephemeral outlived its session", "an ephemeral znode outlived its session", "Z9")
-WRONG_NUMBER = Rule("sequence number wrong", "a sequential znode got the wrong number", "Z10")
-REUSED = Rule("sequence number reused", "two sequential znodes got the same number", "Z10")
-TORN = Rule("torn multi", "only a part of a multi took effect", "Z11")
+UNCOMMITTED = Rule(
+    Code.UNCOMMITTED_READ,
+    "state never committed",
+    "a client read data that was never committed",
+    "Z7",
+)
+AFTER_END = Rule(
+    Code.REQUEST_AFTER_SESSION_END,
+    "request after its session's end",
+    "a request was served after its session had ended",
+    "Z9",
+)
+OUTLIVED = Rule(
+    Code.EPHEMERAL_OUTLIVED_SESSION,
+    "ephemeral outlived its session",
+    "an ephemeral znode outlived its session",
+    "Z9",
+)
+WRONG_NUMBER = Rule(
+    Code.SEQUENCE_NUMBER_WRONG,
+    "sequence number wrong",
+    "a sequential znode got the wrong number",
+    "Z10",
+)
+REUSED = Rule(
+    Code.SEQUENCE_NUMBER_REUSED,
+    "sequence number reused",
+    "two sequential znodes got the same number",
+    "Z10",
+)
+TORN = Rule(Code.MULTI_NOT_ATOMIC, "torn multi", "only a part of a multi took effect", "Z11")
 
 
 class Comparison:

@@ -27,13 +27,16 @@ from weaklink.checker.zookeeper.session_order import Chains, Link, State, sessio
 from weaklink.checker.zookeeper.write_matching import Witness
 from weaklink.harness.base.durations import show
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history import formatting
 
 MOST_REMEMBERED = 2_000_000  # configurations; about 1 GB
 SHOWN = 5  # requests beside the one that cannot be placed
 
 NO_ORDER = Rule(
-    "no order explains it", "a client got an answer that no order of the requests explains"
+    Code.NO_VALID_ORDER,
+    "no order explains it",
+    "a client got an answer that no order of the requests explains",
 )
 
 Configuration = tuple[tuple[int, ...], State]  # how far each chain has come, and the state
@@ -50,9 +53,8 @@ def ordered(
     that has no order. Neither model composes, so all znodes or registers are judged as one object.
     """
     if foreign := ", ".join(known.foreign):
-        return Result(
-            Verdict.UNKNOWN, f"the history has {foreign}, which are no requests of the service"
-        )
+        message = f"the history has {foreign}, which are no requests of the service"
+        return Result.unknown(Code.MALFORMED_HISTORY.finding(message))
     data = {"operations": len(known.requests), "algorithm": "search"}
     try:
         stuck = _search(Chains(known.requests, real_time=real_time), budget, most)
@@ -60,11 +62,10 @@ def ordered(
             return Result(Verdict.VALID, None, data)
         at, *others = _first_stuck(known.requests, stuck, budget) if real_time else stuck
     except Unfit as error:
-        return Result(Verdict.UNKNOWN, str(error))
+        return Result.unknown(error.finding())
     except _GaveUp as why:
-        return Result(
-            Verdict.UNKNOWN, f"{why}: no order of the requests found, none excluded", data
-        )
+        message = f"{why.limit}: no order of the requests found, none excluded"
+        return Result.unknown(replace(why.limit, message=message), data)
     words = f"{_answer(at)}; none keeps each session's own order"
     words += ", and real time among updates" if real_time else ""
     violation = Violation(NO_ORDER, words, at, [r for r in others if r.at != at.at][:SHOWN])
@@ -73,7 +74,11 @@ def ordered(
 
 
 class _GaveUp(Exception):
-    """The search may not go on; the message says why."""
+    """The search reached a limit."""
+
+    def __init__(self, limit: Finding) -> None:
+        super().__init__(limit)
+        self.limit = limit
 
 
 def _search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> list[Request]:
@@ -92,7 +97,8 @@ def _search(chains: Chains, budget: Budget, most: int = MOST_REMEMBERED) -> list
             if len(seen) % SLICE == 0 and (why := budget.expired()):
                 raise _GaveUp(why)
             if len(seen) >= most:
-                raise _GaveUp(f"limit of {most:,} configurations")
+                message = f"limit of {most:,} configurations"
+                raise _GaveUp(Code.SEARCH_LIMIT.finding(message, limit=most))
             if not chains.due(configuration[0]):
                 return []
             seen.add(configuration)

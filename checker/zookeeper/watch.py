@@ -25,19 +25,44 @@ from weaklink.checker.base.violation import Rule, Violation, edge
 from weaklink.checker.zookeeper.request import READ, SYNC, Request, what, who
 from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_CHILDREN, OF_DATA, Replay
 from weaklink.checker.zookeeper.write_matching import Witness
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.op import WATCH
 
 NEVER_LEFT = frozenset({"no-node", "refused"})  # a read that was so refused left no watch
 
-LATE = Rule("event after reply", "a client saw a change before its watch told it", "W1")
-TWICE = Rule("event twice", "a watch fired twice", "W2")
-WRONG = Rule("wrong event", "a watch reported the wrong change", "W2")
-DISORDER = Rule("events out of order", "watches fired out of order", "W3")
-LOST = Rule("lost watch", "a watch never fired, though its znode changed", "W4")
-UNASKED = Rule("event that nobody asked for", "a client got an event without a watch", "W5")
-UNTRUE = Rule("event without a change", "a watch fired, though nothing had changed", "W5")
-AFTER_END = Rule("event after its session's end", "a watch fired after its session had ended", "W6")
+LATE = Rule(
+    Code.WATCH_EVENT_LATE,
+    "event after reply",
+    "a client saw a change before its watch told it",
+    "W1",
+)
+TWICE = Rule(Code.WATCH_EVENT_DUPLICATED, "event twice", "a watch fired twice", "W2")
+WRONG = Rule(Code.WATCH_EVENT_WRONG, "wrong event", "a watch reported the wrong change", "W2")
+DISORDER = Rule(
+    Code.WATCH_EVENTS_REORDERED, "events out of order", "watches fired out of order", "W3"
+)
+LOST = Rule(
+    Code.WATCH_EVENT_LOST, "lost watch", "a watch never fired, though its znode changed", "W4"
+)
+UNASKED = Rule(
+    Code.WATCH_EVENT_UNREQUESTED,
+    "event that nobody asked for",
+    "a client got an event without a watch",
+    "W5",
+)
+UNTRUE = Rule(
+    Code.WATCH_EVENT_WITHOUT_CHANGE,
+    "event without a change",
+    "a watch fired, though nothing had changed",
+    "W5",
+)
+AFTER_END = Rule(
+    Code.WATCH_EVENT_AFTER_SESSION_END,
+    "event after its session's end",
+    "a watch fired after its session had ended",
+    "W6",
+)
 
 Slot = tuple[str, tuple[str, ...]]  # what a watch is on: a path, and OF_DATA or OF_CHILDREN
 

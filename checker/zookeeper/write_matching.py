@@ -28,6 +28,7 @@ from weaklink.checker.zookeeper.request import (
     who,
 )
 from weaklink.checker.zookeeper.tree import flags_of, parts_of
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import History
@@ -37,16 +38,36 @@ TYPES = {"write": ("create", "setData"), "cas": ("create", "setData"), "close": 
 CERTAIN = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})
 NEVER_DONE = AT_ITS_PLACE | {"unavailable"}
 
-LOST = Rule("acknowledged write lost", "an acknowledged write was lost", "Z8")
+LOST = Rule(
+    Code.ACKNOWLEDGED_WRITE_LOST, "acknowledged write lost", "an acknowledged write was lost", "Z8"
+)
 PASSED_OVER = Rule(
-    "lost write passed over", "a session's write was lost, and its later writes went through", "Z2"
+    Code.SESSION_WRITE_SKIPPED,
+    "lost write passed over",
+    "a session's write was lost, and its later writes went through",
+    "Z2",
 )
-DONE = Rule("refused write done", "a write took effect, though it was refused", "Z3")
+DONE = Rule(
+    Code.FAILED_WRITE_VISIBLE,
+    "refused write done",
+    "a write took effect, though it was refused",
+    "Z3",
+)
 DISAGREE = Rule(
-    "logs disagree", "two servers committed different entries at one place of the log", "Z7"
+    Code.LOGS_DIVERGED,
+    "logs disagree",
+    "two servers committed different entries at one place of the log",
+    "Z7",
 )
-EPOCH = Rule("epoch went back", "the log goes back to an earlier epoch", "Z7")
-TWICE = Rule("zxid used twice in the log", "two entries of the log have the same zxid", "Z7")
+EPOCH = Rule(
+    Code.LOG_EPOCH_DECREASED, "epoch went back", "the log goes back to an earlier epoch", "Z7"
+)
+TWICE = Rule(
+    Code.LOG_ZXID_REUSED,
+    "zxid used twice in the log",
+    "two entries of the log have the same zxid",
+    "Z7",
+)
 
 
 class Witness:

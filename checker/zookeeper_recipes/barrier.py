@@ -40,14 +40,22 @@ from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, e
 from weaklink.checker.zookeeper_recipes.lock import excuses
 from weaklink.harness.base.durations import duration, show
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 
 EARLY = Rule(
-    "began before all had entered", "a client passed the barrier before all had reached it"
+    Code.BARRIER_ENTERED_EARLY,
+    "began before all had entered",
+    "a client passed the barrier before all had reached it",
 )
-LEFT = Rule("left before all had finished", "a client left the barrier before all had finished")
+LEFT = Rule(
+    Code.BARRIER_LEFT_EARLY,
+    "left before all had finished",
+    "a client left the barrier before all had finished",
+)
 MIXED = Rule(
+    Code.BARRIER_ROUNDS_OVERLAP,
     "rounds mixed",
     "a client began a new round of the barrier while another was still in the old one",
 )
@@ -144,15 +152,14 @@ class Barrier:
         data = {"rounds": len(rounds), "whole": sum(len(slots) == self._size for slots in gone)}
         data |= {"entered": len(members), "left": len(left), "lost": len(members) - len(left)}
         if not members:
-            return Result(Verdict.UNKNOWN, "nobody entered a barrier", data)
+            message = "nobody entered a barrier"
+            return Result.unknown(Code.NO_SUCCESSFUL_OPERATIONS.finding(message), data)
         if any(number_in(m.enter, "czxid") is None or m.began is None for m in members):
-            return Result(
-                Verdict.UNKNOWN, "an enter says no zxid, so their order is not known", data
-            )
+            message = "an enter says no zxid, so their order is not known"
+            return Result.unknown(Code.MISSING_FIELD.finding(message, field="position"), data)
         if any(m.went is None or (m.leave and m.leave.position is None) for m in left):
-            return Result(
-                Verdict.UNKNOWN, "a leave says no zxid, so their order is not known", data
-            )
+            message = "a leave says no zxid, so their order is not known"
+            return Result.unknown(Code.MISSING_FIELD.finding(message, field="position"), data)
         violations = [violation for one in rounds for violation in _early(one, self._size)]
         violations += [violation for one in rounds for violation in _left_early(one)]
         for of_barrier in grouped(rounds, lambda one: name_of(one.key)).values():
@@ -266,7 +273,8 @@ class Pace:
             for call, span in self._waits(one)
         ]
         if not idle:
-            return Result(Verdict.UNKNOWN, "no round was asked for by all", {"longest_ns": 0})
+            message = "no round was asked for by all"
+            return Result.unknown(Code.TOO_FEW_OPERATIONS.finding(message), {"longest_ns": 0})
         longest, call, one = max(idle, key=lambda entry: entry[0])
         data = {"longest_ns": longest}
         if longest <= self._limit:
@@ -279,7 +287,8 @@ class Pace:
         )
         others = [c for c in one.asked if c is not call and what == "begin"]
         said = f"the barrier was stuck for {show(longest)}, though there was no fault"
-        return result_of(history, [Violation(Rule("stuck", said), sentence, call, others)], data)
+        rule, fields = Rule(Code.NO_PROGRESS, "stuck", said), {"duration_ns": longest}
+        return result_of(history, [Violation(rule, sentence, call, others, fields=fields)], data)
 
     def _waits(self, one: Round) -> Iterator[tuple[Call, Span]]:
         """For the beginning and the end of a round, who waited longest, and from when all had asked

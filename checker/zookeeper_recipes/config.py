@@ -36,16 +36,27 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 
-MIX = Rule("mixed configuration", "a client read a mix of different configurations")
-UNASKED = Rule(
-    "configuration from nowhere", "a client read a configuration that nobody had written"
+MIX = Rule(
+    Code.CONFIG_MIXED, "mixed configuration", "a client read a mix of different configurations"
 )
-BACK = Rule("older configuration", "a client read an outdated configuration")
-EARLY = Rule("configuration not ready yet", "a client read a configuration before it was ready")
+UNASKED = Rule(
+    Code.UNWRITTEN_VALUE,
+    "configuration from nowhere",
+    "a client read a configuration that nobody had written",
+)
+BACK = Rule(
+    Code.NON_MONOTONIC_READ, "older configuration", "a client read an outdated configuration"
+)
+EARLY = Rule(
+    Code.CONFIG_NOT_READY,
+    "configuration not ready yet",
+    "a client read a configuration before it was ready",
+)
 
 MOST_CORE = 3  # configurations of a mix that are drawn
 
@@ -71,20 +82,22 @@ class Config:
         return counted(history, violations, data, _missing(calls))
 
 
-def _missing(calls: Sequence[Call]) -> str | None:
-    """What is missing to judge by, in words."""
+def _missing(calls: Sequence[Call]) -> Finding | None:
+    """Return the reason why the history cannot be checked, or None."""
     oks = [call for call in calls if call.is_ok]
     reads = calls_of(oks, "read")
     if not reads:
-        return "no configuration was read"
+        return Code.NO_SUCCESSFUL_OPERATIONS.finding("no configuration was read", operation="read")
     if not all(is_list(call.result) for call in reads):
-        return "a read does not say what it found"
+        return Code.MISSING_FIELD.finding("a read does not say what it found", field="value")
     if any(call.position is None for call in oks):
-        return "an operation says no zxid"
+        return Code.MISSING_FIELD.finding("an operation says no zxid", field="position")
     if any(call.last.session is UNSET for call in reads):
-        return "a read says no session"
+        return Code.MISSING_FIELD.finding("a read says no session", field="session")
     if not all(map(_is_ordered, by_key(calls))):
-        return "configurations were not asked for one after the other, by number"
+        return Code.MALFORMED_HISTORY.finding(
+            "configurations were not asked for one after the other, by number"
+        )
     return None
 
 

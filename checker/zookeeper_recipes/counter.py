@@ -33,11 +33,16 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.harness.contracts.checker import Budget, Edge, Result
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.history import Call, History
 
-LOST = Rule("lost update", "an acknowledged increment is missing from the counter")
-BACK = Rule("counter went back", "the counter went back")
-TWICE = Rule("counted twice", "the counter is higher than its increments allow")
+LOST = Rule(
+    Code.LOST_UPDATE, "lost update", "an acknowledged increment is missing from the counter"
+)
+BACK = Rule(Code.COUNTER_DECREASED, "counter went back", "the counter went back")
+TWICE = Rule(
+    Code.COUNTER_TOO_HIGH, "counted twice", "the counter is higher than its increments allow"
+)
 
 
 class Count:
@@ -68,16 +73,20 @@ class Count:
         return counted(history, violations, data, _missing(calls))
 
 
-def _missing(calls: Iterable[Call]) -> str | None:
-    """What is missing to judge by, in words."""
+def _missing(calls: Iterable[Call]) -> Finding | None:
+    """Return the reason why the history cannot be checked, or None."""
     oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "increment" for call in oks):
-        return "nothing was incremented"
+        return Code.NO_SUCCESSFUL_OPERATIONS.finding(
+            "nothing was incremented", operation="increment"
+        )
     least = {"read": 0, "increment": 1}
     if any(number(call.result) is None or call.result < least[call.invoke.f] for call in oks):
-        return "an operation does not say the counter's value"
+        return Code.MISSING_FIELD.finding(
+            "an operation does not say the counter's value", field="value"
+        )
     if any(call.position is None for call in oks):
-        return "an operation says no zxid"
+        return Code.MISSING_FIELD.finding("an operation says no zxid", field="position")
     return None
 
 

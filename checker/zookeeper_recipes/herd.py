@@ -7,6 +7,7 @@ from typing import Any
 from weaklink.checker.base.op_queries import answered, by_end, calls_of, number, number_in
 from weaklink.checker.base.violation import Rule, Violation, result_of, who
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
@@ -42,7 +43,7 @@ class Herd:
             return Result(Verdict.VALID, None, data)
         if len(acquired) < MIN_ACQUIRES:
             cause = f"only {len(acquired)} of {MIN_ACQUIRES} acquires came out ok"
-            return Result(Verdict.UNKNOWN, cause, data)
+            return Result.unknown(Code.TOO_FEW_OPERATIONS.finding(cause), data)
         woken = data["events"]["all"]
         if woken <= self._most * asked:
             return Result(Verdict.VALID, None, data)
@@ -53,7 +54,8 @@ class Herd:
             "the lock"
         )
         said = f"the lock woke its waiters {woken:,} times for {asked:,} acquires"
-        return result_of(history, [Violation(Rule("woken most often", said), text, worst)], data)
+        rule = Rule(Code.HERD_EFFECT, "woken most often", said)
+        return result_of(history, [Violation(rule, text, worst, fields={"wakeups": woken})], data)
 
 
 class Messages:
@@ -83,7 +85,7 @@ class Messages:
         data |= {"messages": requests + events, "expected": expected}
         if len(oks) < max(2 * n, 1):
             cause = f"{len(oks)} of {2 * n} acquires and releases came out ok"
-            return Result(Verdict.UNKNOWN, cause, data)
+            return Result.unknown(Code.TOO_FEW_OPERATIONS.finding(cause), data)
         if requests + events == expected:
             data["statement"] = (
                 f"{expected:,} messages ({requests:,} requests + {events:,} watch events), which "
@@ -95,7 +97,8 @@ class Messages:
             f"{events} watch events, {requests + events} messages in all, not {expected}"
         )
         said = f"the lock needed {requests + events:,} messages, not {expected:,}"
-        return result_of(history, [Violation(Rule("messages", said), text)], data)
+        rule = Rule(Code.WRONG_MESSAGE_COUNT, "messages", said)
+        return result_of(history, [Violation(rule, text, fields=data)], data)
 
 
 def messages(kind: str, n: int) -> int:
@@ -138,9 +141,11 @@ class Retries:
         data |= {"fewest": 2 * n, "most": most(n)}
         oks = sum(call.is_ok for call in increments)
         if not n or oks < n:
-            return Result(Verdict.UNKNOWN, f"{oks} of {n} increments came out ok", data)
+            message = f"{oks} of {n} increments came out ok"
+            return Result.unknown(Code.TOO_FEW_OPERATIONS.finding(message), data)
         if len(counts) < n:
-            return Result(Verdict.UNKNOWN, f"the requests of {len(counts)} of {n} are known", data)
+            message = f"the requests of {len(counts)} of {n} are known"
+            return Result.unknown(Code.INCOMPLETE_HISTORY.finding(message), data)
         if requests % 2 == 0 and 2 * n <= requests <= most(n):
             data["statement"] = (
                 f"{requests:,} requests, from 2 n = {2 * n:,} to n^2 + n = {most(n):,} for n = {n}"
@@ -151,7 +156,8 @@ class Retries:
             f"is not 2 for each try, or not from {2 * n} to {most(n)}"
         )
         said = f"{n} increments needed an unexpected number of requests: {requests:,}"
-        return result_of(history, [Violation(Rule("requests", said), text)], data)
+        rule = Rule(Code.WRONG_MESSAGE_COUNT, "requests", said)
+        return result_of(history, [Violation(rule, text, fields=data)], data)
 
 
 def most(n: int) -> int:

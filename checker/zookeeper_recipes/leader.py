@@ -26,13 +26,20 @@ from weaklink.checker.zookeeper_recipes import lock
 from weaklink.checker.zookeeper_recipes.lock import LEADER, Turns
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 
-FELL = Rule("older leader after a newer one", "an older leader was elected after a newer one")
+FELL = Rule(
+    Code.OLDER_LEADER_ELECTED,
+    "older leader after a newer one",
+    "an older leader was elected after a newer one",
+)
 AFTER = Rule(
-    "led after its session had ended", "a leader went on writing after its session had ended"
+    Code.LEADER_OUTLIVED_SESSION,
+    "led after its session had ended",
+    "a leader went on writing after its session had ended",
 )
 
 

@@ -57,13 +57,16 @@ from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.analysis.fault_intervals import intervals
 from weaklink.harness.base.durations import Nanos, duration, show
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO
 
-TWICE = Rule("token given twice", "a fencing token was given out twice")
-BACK = Rule("token went back", "a fencing token was lower than an earlier one")
+TWICE = Rule(Code.TOKEN_REUSED, "token given twice", "a fencing token was given out twice")
+BACK = Rule(
+    Code.TOKEN_NOT_INCREASING, "token went back", "a fencing token was lower than an earlier one"
+)
 
 
 class Speech(Struct, frozen=True):
@@ -73,8 +76,10 @@ class Speech(Struct, frozen=True):
     takes: str = "acquire"
     take: str = "an acquire"
     gives: str = "release"
-    two: Rule = Rule("two holders", "two clients held the lock at once")
-    stale: Rule = Rule("stale holder's write", "a client wrote after it had lost the lock")
+    two: Rule = Rule(Code.TWO_LOCK_HOLDERS, "two holders", "two clients held the lock at once")
+    stale: Rule = Rule(
+        Code.STALE_HOLDER_WRITE, "stale holder's write", "a client wrote after it had lost the lock"
+    )
     held: str = "held the lock"
     had: str = "held it"
     gave: str = "gave it up"
@@ -90,8 +95,12 @@ LEADER = Speech(
     takes="lead",
     take="a lead",
     gives="resign",
-    two=Rule("two leaders", "two clients were leader at once"),
-    stale=Rule("stale leader's write", "a former leader wrote after a new one had taken over"),
+    two=Rule(Code.TWO_LEADERS, "two leaders", "two clients were leader at once"),
+    stale=Rule(
+        Code.STALE_HOLDER_WRITE,
+        "stale leader's write",
+        "a former leader wrote after a new one had taken over",
+    ),
     held="led",
     had="led",
     gave="resigned",
@@ -218,15 +227,19 @@ def judge(
     """The verdict of these rules on each lock; unknown where there is too little to judge by."""
     writes = [call for section in held for call in section.writes if call.is_ok]
     if not held:
-        return Result(Verdict.UNKNOWN, speech.got, data)
+        finding = Code.NO_SUCCESSFUL_OPERATIONS.finding(speech.got, operation=speech.takes)
+        return Result.unknown(finding, data)
     if any(number_in(section.acquire, "token") is None for section in held):
         why = f"{speech.take} says no token, so the order of the holders is not known"
-        return Result(Verdict.UNKNOWN, why, data)
+        return Result.unknown(Code.MISSING_FIELD.finding(why, field="token"), data)
     if not writes:
-        return Result(Verdict.UNKNOWN, "nothing was written by a holder", data)
+        message = "nothing was written by a holder"
+        return Result.unknown(
+            Code.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="write"), data
+        )
     if any(call.position is None for call in writes):
         why = "a write says no zxid, so the order of the writes is not known"
-        return Result(Verdict.UNKNOWN, why, data)
+        return Result.unknown(Code.MISSING_FIELD.finding(why, field="position"), data)
     violations = [one for turns in by_lock(held) for rule in rules for one in rule(turns)]
     return counted(history, violations, data)
 
@@ -329,7 +342,10 @@ class Atomicity:
             cause = first.words + in_all(len(torn), "in all")
             return result_of(history, [first], data, cause=cause)
         if all(value is None for _, read in reads for value in read.result):
-            return Result(Verdict.UNKNOWN, "nobody read what was written under the lock", data)
+            message = "nobody read what was written under the lock"
+            return Result.unknown(
+                Code.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="read"), data
+            )
         return Result(Verdict.VALID, None, data)
 
 
@@ -345,7 +361,11 @@ def _half_done(history: History, acquire: Call, read: Call) -> Violation:
         )
     edges = [edge(acquire, read, "rt", "held the lock")]
     edges += [edge(call, read, "wr", str(call.invoke.value)) for call in writers]
-    rule = Rule("half-done work", "a client that held the lock found half-done work")
+    rule = Rule(
+        Code.PARTIAL_UPDATE_VISIBLE,
+        "half-done work",
+        "a client that held the lock found half-done work",
+    )
     return Violation(rule, text, read, (acquire, *writers), edges).named
 
 
@@ -378,7 +398,7 @@ class Progress:
         idle = list(self._idle(history))
         data: dict[str, Any] = {"idle": {}}
         if not idle:
-            return Result(Verdict.UNKNOWN, self._speech.asked, data)
+            return Result.unknown(Code.NO_SUCCESSFUL_OPERATIONS.finding(self._speech.asked), data)
         for key, span, _ in idle:
             data["idle"][str(key)] = {"longest_ns": length(span), "from_ns": span[0]}
         _, (start, end), call = max(idle, key=lambda one: length(one[1]))
@@ -390,7 +410,8 @@ class Progress:
             f"limit is {show(self._limit)}"
         )
         said = f"{self._speech.idle} for {show(end - start)}, though there was no fault"
-        return result_of(history, [Violation(Rule("stuck", said), sentence, call)], data)
+        rule, fields = Rule(Code.NO_PROGRESS, "stuck", said), {"duration_ns": end - start}
+        return result_of(history, [Violation(rule, sentence, call, fields=fields)], data)
 
     def _idle(self, history: History) -> Iterator[tuple[Any, Span, Call]]:
         """Each lock with its longest such time, and the first of those who waited then."""

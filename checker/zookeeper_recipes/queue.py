@@ -38,13 +38,18 @@ from weaklink.checker.base.op_queries import (
 from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, then, who
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.contracts.checker import Budget, Result
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import Call, History
 
-TWICE = Rule("taken twice", "the queue delivered an item twice")
-NOWHERE = Rule("item from nowhere", "the queue delivered an item that had not been put in")
-ORDER = Rule("out of order", "items of the queue are out of order")
-LOST = Rule("item lost", "the queue lost an acknowledged item")
+TWICE = Rule(Code.DUPLICATE_DELIVERY, "taken twice", "the queue delivered an item twice")
+NOWHERE = Rule(
+    Code.ELEMENT_UNEXPECTED,
+    "item from nowhere",
+    "the queue delivered an item that had not been put in",
+)
+ORDER = Rule(Code.OUT_OF_ORDER_DELIVERY, "out of order", "items of the queue are out of order")
+LOST = Rule(Code.ELEMENT_LOST, "item lost", "the queue lost an acknowledged item")
 
 EMPTY = "no-node"
 
@@ -74,19 +79,21 @@ class Queue:
         return counted(history, violations, data, _missing(calls))
 
 
-def _missing(calls: Sequence[Call]) -> str | None:
-    """What is missing to judge by, in words."""
+def _missing(calls: Sequence[Call]) -> Finding | None:
+    """Return the reason why the history cannot be checked, or None."""
     oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "take" for call in oks):
-        return "nothing was taken"
+        return Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken", operation="take")
     if any(_item(call) is None for call in oks):
-        return "an operation does not say its item's number"
+        return Code.MISSING_FIELD.finding(
+            "an operation does not say its item's number", field="value"
+        )
     if any(call.position is None for call in oks):
-        return "an operation says no zxid"
+        return Code.MISSING_FIELD.finding("an operation says no zxid", field="position")
     for group in by_key(calls):
         last = max((call.end for call in group if call.invoke.f == "put"), default=0)
         if not any(_is_empty(call) and call.invoke.time >= last for call in group):
-            return f"queue {group[0].invoke.key} was not drained"
+            return Code.NO_FINAL_READ.finding(f"queue {group[0].invoke.key} was not drained")
     return None
 
 

@@ -24,15 +24,17 @@ from weaklink.harness.base.exit_codes import EXIT_BROKEN
 from weaklink.harness.base.install_hints import pip
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.cli.terminal import write_traceback
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.error_findings import error_signature
+from weaklink.harness.store.error_findings import error_finding
 from weaklink.harness.store.run_directory import load_history, load_run, open_run, save_early
 from weaklink.harness.store.run_result import RunResult, unfinished
+from weaklink.harness.store.signature import Signature
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -156,6 +158,7 @@ def broken(
     plan: Plan, started: datetime, folder: Path | None, command: str, error: ErrorInfo
 ) -> RunResult:
     """The outcome of a run that the harness did not bring to its end."""
+    signature = Signature.from_finding("error", Verdict.INVALID, error_finding(error))
     return RunResult(
         plan=plan.name,
         title=plan.title,
@@ -168,7 +171,7 @@ def broken(
         duration_s=round((datetime.now().astimezone() - started).total_seconds(), 3),
         ops=0,
         command=command,
-        failure=f"{system_name(plan)}: error: {error_signature(error)}",
+        failure=f"{system_name(plan)}: {signature}",
         headline=unfinished(error),
         error=error,
     )

@@ -126,7 +126,7 @@ def _is_told(name: str, judgement: Judged) -> bool:
 
 def _say(name: str, judgement: Judged, *, stopped: bool) -> str:
     what = _TOLD[name][judgement.verdict] if name in _TOLD else f"{name} {judgement.verdict}"
-    if " " in name:  # a promise, which is a sentence
+    if judgement.is_property:
         what = PROMISE[judgement.verdict].format(name)
     if name == "transactions":  # at the level that was asked for
         what = judgement.data.get("statement", what)

@@ -140,6 +140,7 @@ class Anomaly(Struct, frozen=True):
     until: Nanos | None = None
     alike: tuple[int, ...] = ()  # others of the core of which `name` is true as well
     headline: str = ""
+    finding: Finding | None = None
 
     @property
     def graph(self) -> nx.DiGraph[int]:
@@ -155,11 +156,8 @@ class Anomaly(Struct, frozen=True):
 
 
 class Quote(Struct, frozen=True):
-    """Something that a node said, and that shows a bug. `kind` is what this failure is called in
-    every run, `sentence` says it of this one, with its time, and `lines` are to be shown below it
-    as they are."""
+    """Node output that shows a bug: a summary (`sentence`), and `lines` to display verbatim."""
 
-    kind: str
     sentence: str
     node: str
     time: Nanos
@@ -204,6 +202,10 @@ class Result(Struct, frozen=True):
         if type(self.verdict) is not Verdict:
             force_setattr(self, "verdict", Verdict(self.verdict))
 
+    def has_code(self, *codes: str) -> bool:
+        """Return whether any finding has one of these codes."""
+        return any(finding.code in codes for finding in self.findings)
+
     @classmethod
     def invalid(cls, finding: Finding, data: dict[str, Any] | None = None) -> Result:
         """Create an invalid result whose cause is the finding's message."""
@@ -218,8 +220,8 @@ class Result(Struct, frozen=True):
 class Budget(Protocol):
     """What a check may use; made at the edge, since checkers see no clock."""
 
-    def expired(self) -> str | None:
-        """Why the check must stop now ("memory limit of 1 GB"), or None. Cheap to call."""
+    def expired(self) -> Finding | None:
+        """Return the limit that was reached, or None. Cheap to call."""
         ...
 
 

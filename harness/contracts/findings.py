@@ -32,6 +32,9 @@ class Finding(Struct, frozen=True, omit_defaults=True):
     identity: dict[str, Scalar] = {}
     details: dict[str, Any] = {}
 
+    def __str__(self) -> str:
+        return self.message
+
 
 class Code(StrEnum):
     """The codes of the built-in checkers, each followed by the names of its identifying fields.

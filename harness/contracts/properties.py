@@ -18,9 +18,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, duration
 from weaklink.harness.base.errors import nearest
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.contracts.op_templates import COUNT, Operation
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.history.formatting import few
@@ -80,7 +82,13 @@ class Promise(Struct, frozen=True):
         more = f" ({len(wrong):,} of {len(answers):,} in all)" if len(wrong) > 1 else ""
         touched = [value for words, _ in wrong for value in words.values()]
         counted = f"{len(wrong):,} of {len(answers):,} acknowledged {_plural(self.each)} went wrong"
-        return Broken(f"{who}: {first.words}{more}", touched, "not as promised", counted=counted)
+        return replace(
+            first,
+            words=f"{who}: {first.words}{more}",
+            touched=touched,
+            name="not as promised",
+            counted=counted,
+        )
 
     def _listed(self, answer: Any, name: str, values: Mapping[str, bool]) -> Broken | None:
         """Whether a list has what clients were told that it has; `values` are those of operations,
@@ -93,11 +101,19 @@ class Promise(Struct, frozen=True):
             words = f"{len(missing):,} of {of:,} missing: {_few(missing)}"
             fate = "lost" if self.when == IN_THE_END else "missing"
             counted = f"{len(missing):,} of {of:,} acknowledged {_plural(name)} {fate}"
-            return Broken(words, missing, "missing", len(missing), counted)
+            return Broken(
+                Code.PROPERTY_ITEMS_MISSING, words, missing, "missing", len(missing), counted
+            )
         if doubled and self.times != AT_LEAST:
             words = f"{len(doubled):,} found more than once: {_few(doubled)}"
             counted = f"{len(doubled):,} of {len(values):,} {_plural(name)} duplicated"
-            return Broken(words, doubled, "found more than once", counted=counted)
+            return Broken(
+                Code.PROPERTY_ITEMS_DUPLICATED,
+                words,
+                doubled,
+                "found more than once",
+                counted=counted,
+            )
         return None
 
 
@@ -106,11 +122,13 @@ class Broken(Struct, frozen=True):
     with it, what is wrong with these in a word or two, and how many are still to come.
     `counted` says it in the user's own nouns: "19 of 336 acknowledged jobs lost"."""
 
+    code: Code
     words: str
     touched: Sequence[Any] = ()
     name: str = "found"
     missing: int = 0
     counted: str = ""
+    found: str | None = None  # The query result, if it is a single wrong value.
 
 
 class Told:
@@ -155,7 +173,9 @@ def _compared(answer: Any, finds: Any) -> Broken | None:
         if is_empty == (finds == NOTHING):
             return None
         cells = [cell for row in _rows(answer) for cell in row]
-        return Broken("nothing was found" if is_empty else f"found {_few(_rows(answer))}", cells)
+        if is_empty:
+            return Broken(Code.PROPERTY_EMPTY, "nothing was found", cells)
+        return Broken(Code.PROPERTY_NOT_EMPTY, f"found {_few(_rows(answer))}", cells)
     value = _single(answer)
     if isinstance(finds, Mapping) and finds.keys() <= {"at least", "at most"}:
         number = _number(value)
@@ -167,7 +187,8 @@ def _compared(answer: Any, finds: Any) -> Broken | None:
     wanted = (
         " and ".join(f"{k} {v}" for k, v in finds.items()) if isinstance(finds, Mapping) else ""
     )
-    return Broken(f"found {in_words(value)}, not {wanted or in_words(finds)}", [value])
+    words = f"found {in_words(value)}, not {wanted or in_words(finds)}"
+    return Broken(Code.PROPERTY_WRONG_VALUE, words, [value], found=in_words(value))
 
 
 def _counted(answer: Any, told: Told, name: str) -> Broken | None:
@@ -176,7 +197,8 @@ def _counted(answer: Any, told: Told, name: str) -> Broken | None:
     if number is not None and least <= number <= most:
         return None
     bounds = f"{least:,}" if least == most else f"{least:,} to {most:,}"
-    return Broken(f"found {in_words(value)}, though {bounds} {name} operations were done")
+    words = f"found {in_words(value)}, though {bounds} {name} operations were done"
+    return Broken(Code.PROPERTY_WRONG_COUNT, words)
 
 
 def _plural(name: str) -> str:

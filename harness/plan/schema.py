@@ -387,6 +387,11 @@ class Plan(PlanDocument, dict=True):
         """The parts that were built to validate this plan, until its run takes them."""
         return []
 
+    @property
+    def property_names(self) -> set[str]:
+        """The names of the plan's properties, which are also the names of their checks."""
+        return {str(name) for entry in self.properties for name in entry}
+
 
 def package_names(plan: Plan) -> tuple[str, ...]:
     """What each fault of the plan is called in its history: its name, with its place in the plan

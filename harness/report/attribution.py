@@ -112,7 +112,7 @@ def for_verdict(
     odd = [note for note in one_sided(history) if note.code != NoteCode.NODE_ALWAYS_FAILED]
     if odd and name not in (INVARIANTS, "nodes") and not kinds:
         return Blame(PLAN, f"Clients may be asking the wrong way, even without faults: {odd[0]}")
-    why = _against_system(name, anomaly)
+    why = _against_system(name, judged, anomaly)
     if harsh := sorted({_HARSH[f] for f in kinds if f in _HARSH}):
         why += f" The plan {' and '.join(harsh)}: check that the system promises to survive that."
     return Blame(SYSTEM, why)
@@ -137,7 +137,7 @@ def _for_unknown(name: str, judged: Judged) -> Blame:
     return Blame(PLAN, "The run saw too little for a verdict. Nothing wrong was found.")
 
 
-def _against_system(name: str, anomaly: Anomaly | None) -> str:
+def _against_system(name: str, judged: Judged, anomaly: Anomaly | None) -> str:
     if name == INVARIANTS:
         return "This was seen inside the nodes, so it does not depend on what clients saw."
     if name == "nodes":
@@ -146,7 +146,7 @@ def _against_system(name: str, anomaly: Anomaly | None) -> str:
         return "Clients were not served when the plan says that they must be."
     if name == "convergence":
         return "The faults were over, and nodes still held different data."
-    if " " in name:
+    if judged.is_property:
         return "The system's answers break the promise, unless the plan asks the wrong question."
     if anomaly is not None:
         return "The answers that clients got contradict each other. No fault excuses that."

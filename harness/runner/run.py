@@ -24,6 +24,7 @@ from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, V
 from weaklink.harness.contracts.driver import Ending, SetupHook, Status
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
@@ -49,9 +50,9 @@ from weaklink.harness.store.run_result import (
     Judged,
     RunResult,
     decisive,
+    failure_signatures,
     headline,
-    judge,
-    wrongs,
+    judge_results,
 )
 
 _DEFAULT_OPTIONS = RunOptions()
@@ -264,7 +265,7 @@ def _check(ran: _Ran) -> dict[str, Result]:
             why = node_reports.NOTHING.get(
                 name, f"no such check is made by the {ran.test.driver.kind} driver"
             )
-            checked[name] = Result(Verdict.UNKNOWN, why)
+            checked[name] = Result.unknown(Code.CHECK_NOT_RUN.finding(why))
     return checked
 
 
@@ -294,8 +295,10 @@ def check_all(
                 "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
             )
         except Exception as error:  # a broken checker must not hide the run
-            results[name] = Result(
-                Verdict.UNKNOWN, f"the checker broke: {type(error).__name__}: {error}"
+            exception = type(error).__name__
+            message = f"the checker broke: {exception}: {error}"
+            results[name] = Result.unknown(
+                Code.CHECKER_CRASHED.finding(message, exception=exception)
             )
     return results
 
@@ -326,7 +329,7 @@ def _outcome(
     from weaklink.checker.run import node_reports
 
     plan, history = ran.plan, ran.history
-    judged = {name: judge(name, result, plan.expect) for name, result in checked.items()}
+    judged = judge_results(checked, plan)
     return RunResult(
         plan=plan.name,
         title=plan.title,
@@ -339,7 +342,7 @@ def _outcome(
         duration_s=round(time.monotonic() - begun, 3),
         ops=len(history.calls),
         command=command,
-        failure=_failure_of(plan, judged),
+        failure=run_signature(plan, judged),
         headline=headline(judged),
         figures=ran.ending.figures,
         notes=tuple(_notes(ran, checked)),
@@ -349,10 +352,12 @@ def _outcome(
     )
 
 
-def _failure_of(plan: Plan, results: Mapping[str, Judged]) -> str:
-    """What a run's failure is called: its system, what is planted in it, and what went wrong; empty
-    where nothing did."""
-    if not (wrong := wrongs(results)):
+def run_signature(plan: Plan, results: Mapping[str, Judged]) -> str:
+    """Return a run's failure signature, or "" if all results are as expected.
+
+    The signature starts with the name of the system and of any seeded bugs.
+    """
+    if not (wrong := failure_signatures(results)):
         return ""
     name, bugs = build.system_name(plan), ", ".join(build.planted_in(plan))
     return f"{name} with {bugs}: {wrong[0]}" if bugs else f"{name}: {wrong[0]}"

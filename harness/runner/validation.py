@@ -345,7 +345,7 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
     own = load.checkers if load else plan.expect  # of a workload that is wrong nobody knows them
     running = {"faults", "stats", "availability", "invariants", "nodes", *NOTHING, *own}
     running |= {short_name(name) for name in plan.checkers}
-    running |= {str(sentence) for promise in plan.properties for sentence in promise}
+    running |= plan.property_names
     running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
         field = f"expect.{name}"

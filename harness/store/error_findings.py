@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Sequence
@@ -25,14 +24,6 @@ def error_finding(error: ErrorInfo) -> Finding:
     if "time_ns" in error.fields:
         message += f"; the run was stopped there, at {error.fields['time_ns'] / SECOND:.3f} s"
     return Finding(error.code, message, _identity(error), dict(error.fields))
-
-
-def error_signature(error: ErrorInfo) -> str:
-    """Return the part of a run's signature that identifies the error that ended it."""
-    fields = ", ".join(
-        f"{name}={json.dumps(value)}" for name, value in sorted(_identity(error).items())
-    )
-    return f"{error.code}({fields})" if fields else str(error.code)
 
 
 def _identity(error: ErrorInfo) -> dict[str, Scalar]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.analysis.state_coverage import Situation
 from weaklink.harness.base.error_codes import ErrorCode
@@ -16,13 +17,15 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
 from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Attempt, Quote, Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.assertions import Reached
-from weaklink.harness.store.signature import LOOKED_AT, reason
+from weaklink.harness.store.signature import MAX_SCANNED, Signature, normalize_summary
+
+if TYPE_CHECKING:
+    from weaklink.harness.plan.schema import Plan
 
 FIXED = frozenset({"faults"})  # checkers whose expectation no plan can change
 OF_THE_END = frozenset({"convergence", "availability"})  # checkers of runs that went on to theirs
-_OF_THE_CODE = ("invariants", "nodes")  # checkers whose causes are in the words of the system
 
 _LONGEST = 160  # characters of a headline
 
@@ -90,43 +93,47 @@ def expected(name: str, expect: Mapping[str, str]) -> Verdict:
     return Verdict.VALID if name in FIXED else Verdict(expect.get(name, Verdict.VALID))
 
 
+def judge_results(results: Mapping[str, Result], plan: Plan) -> dict[str, Judged]:
+    """Compare each check's result with what the plan expects."""
+    return {
+        name: replace(judge(name, result, plan.expect), is_property=name in plan.property_names)
+        for name, result in results.items()
+    }
+
+
 def judge(name: str, result: Result, expect: Mapping[str, str]) -> Judged:
-    """A result beside what a plan expects of its checker."""
-    sentences = tuple(anomaly.sentence for anomaly in result.anomalies)
-    tried = tuple(anomaly.attempts for anomaly in result.anomalies)
-    attempts = tried if any(tried) else ()
-    said = result.headline or next((anomaly.headline for anomaly in result.anomalies), "")
-    wanted = expected(name, expect)
+    """Compare one check's result with the expected verdicts in `expect`."""
+    attempts = tuple(anomaly.attempts for anomaly in result.anomalies)
     return Judged(
-        result.verdict,
-        wanted,
-        result.cause,
-        result.data,
-        sentences,
-        attempts,
-        said,
-        result.quotes,
-        result.findings,
+        verdict=result.verdict,
+        expected=expected(name, expect),
+        cause=result.cause,
+        data=result.data,
+        anomalies=tuple(anomaly.sentence for anomaly in result.anomalies),
+        attempts=attempts if any(attempts) else (),
+        headline=result.headline or next((anomaly.headline for anomaly in result.anomalies), ""),
+        quotes=result.quotes,
+        findings=_findings(result),
     )
 
 
-def wrongs(results: Mapping[str, Judged]) -> tuple[str, ...]:
-    """All that came out otherwise than expected, without what differs from seed to seed; first what
-    says most: `linearizable: read returned #, which nobody had written`."""
-    return tuple(
-        dict.fromkeys(
-            f"{name}{' not known' if judged.verdict == Verdict.UNKNOWN else ''}: {text}"
-            for name, judged in decisive(results).items()
-            for text in _kinds(name, judged)
-        )
-    )
+def _findings(result: Result) -> tuple[Finding, ...]:
+    """Return a result's findings, or derive one if a user-defined checker gave only a message."""
+    if result.findings or result.verdict == Verdict.VALID:
+        return result.findings
+    message = str(result.cause or result.headline)
+    return (Code.CUSTOM.finding(message, message=normalize_summary(message) or None),)
 
 
-def _kinds(name: str, judged: Judged) -> list[str]:
-    """What one checker's failures are called. Those that quote a node say it themselves."""
-    texts = (judged.cause or f"it is {judged.verdict}", *judged.anomalies)
-    said = [quote.kind for quote in judged.quotes]
-    return said or [reason(text, whole=name in _OF_THE_CODE) for text in texts]
+def failure_signatures(results: Mapping[str, Judged]) -> tuple[Signature, ...]:
+    """Return the distinct signatures of the unexpected results, most important first."""
+    signatures = []
+    for name, judged in decisive(results).items():
+        if judged.verdict == Verdict.VALID:
+            signatures.append(Signature(name, judged.verdict, Code.EXPECTED_VIOLATION_MISSING))
+        else:
+            signatures += [Signature.from_finding(name, judged.verdict, f) for f in judged.findings]
+    return tuple(dict.fromkeys(signatures))
 
 
 def headline(results: Mapping[str, Judged]) -> str:
@@ -149,7 +156,7 @@ def finding(name: str, judged: Judged) -> str:
     >>> finding("lost", Judged(Verdict.UNKNOWN, Verdict.VALID, "nothing was added"))
     'no verdict from the check "lost": nothing was added'
     """
-    check = called(name)
+    check = describe_check(name, is_property=judged.is_property)
     if judged.verdict == Verdict.VALID:
         return f"{check} was expected to fail, but nothing wrong was found"
     if judged.verdict == Verdict.UNKNOWN:
@@ -160,9 +167,9 @@ def finding(name: str, judged: Judged) -> str:
     return _shortened(judged.headline) or said
 
 
-def called(name: str) -> str:
-    """A checker in a sentence. The name of a user's promise is a sentence itself."""
-    return f'the {"promise" if " " in name else "check"} "{name}"'
+def describe_check(name: str, *, is_property: bool) -> str:
+    """Return the phrase that refers to a check in a sentence."""
+    return f'the {"promise" if is_property else "check"} "{name}"'
 
 
 def gist(cause: str) -> str:
@@ -172,7 +179,7 @@ def gist(cause: str) -> str:
 
 def _shortened(text: str) -> str:
     """The text on one line, cut between two words where it is too long for a headline."""
-    line = " ".join(text[:LOOKED_AT].split())
+    line = " ".join(text[:MAX_SCANNED].split())
     return line if len(line) <= _LONGEST else line[: _LONGEST - 3].rsplit(" ", 1)[0] + "..."
 
 

@@ -1,90 +1,115 @@
-"""What a failure is called: its cause, without what differs from one run to the next.
+"""Failure signatures, which identify a failure across seeds, plans and releases.
 
-A name that says too little makes a new bug look known. One that says too much makes a known bug
-look new every night. So a name keeps the whole statement, and loses who, when and which value.
+A signature that says too little makes a new bug look known, and lets the shrinker drift to another
+bug. One that says too much makes a known bug look new. A signature is made from a finding's code
+and identifying fields. It never depends on text that Weaklink wrote.
 """
 
 from __future__ import annotations
 
+import json
 import re
 
-LOOKED_AT = 2_000  # characters of a cause: it may end in a log, whose lines may be of any length
-LONGEST = 200  # characters of a name
+from msgspec import Struct
+
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.findings import Finding, Scalar
+
+MAX_SCANNED = 2_000  # Characters. A message may end with log lines of any length.
+MAX_NORMALIZED = 200  # Characters.
 
 
-def _rules(*rules: tuple[str, str]) -> tuple[tuple[re.Pattern[str], str], ...]:
-    return tuple((re.compile(pattern), words) for pattern, words in rules)
+class Signature(Struct, frozen=True):
+    """The identity of one check's failure. Its string form is stored in results directories."""
+
+    check: str
+    verdict: Verdict
+    code: str
+    identity: tuple[tuple[str, Scalar], ...] = ()
+
+    @classmethod
+    def from_finding(cls, check: str, verdict: Verdict, finding: Finding) -> Signature:
+        """Create the signature of a finding.
+
+        >>> finding = Finding("fault-not-applied", "kill failed", {"fault": "kill"})
+        >>> print(Signature.from_finding("faults", Verdict.UNKNOWN, finding))
+        faults: unknown: fault-not-applied(fault="kill")
+        """
+        return cls(check, verdict, finding.code, tuple(sorted(finding.identity.items())))
+
+    def __str__(self) -> str:
+        fields = ", ".join(
+            f"{name}={json.dumps(value, ensure_ascii=False, default=str)}"
+            for name, value in self.identity
+        )
+        verdict = [self.verdict] if self.verdict == Verdict.UNKNOWN else []
+        return ": ".join([self.check, *verdict, f"{self.code}({fields})" if fields else self.code])
 
 
-_VALUES = _rules(
+_Substitutions = tuple[tuple[re.Pattern[str], str], ...]
+
+
+def _compile(*rules: tuple[str, str]) -> _Substitutions:
+    return tuple((re.compile(pattern), replacement) for pattern, replacement in rules)
+
+
+_VALUES = _compile(
     (r"(?<!\w)'[^']*'|\"[^\"]*\"", "#"),
-    (r"(?<=\w )(?:nothing|null|true|false)\b", "#"),
+    (r"(?<=\w )(?:None|null|true|false)\b", "#"),
     (r"(?:\bnode )?\b[nmz]\d+\b", "node"),
     (r"(?<![\w.])-?\d(?:[\d,.]*\d)?(?:\s?(?:(?:ns|us|ms|s|m|h)\b|%)|\b(?!-))", "#"),
-    (r"(?<![\w/-])(?:/[\w./+-]*|(?!G\d)[\w/-]*\d[\w/-]*)", "#"),  # paths, ids; G1a is an anomaly
+    (r"(?<![\w/-])(?:/[\w./+-]*|(?!G\d)[\w/-]*\d[\w/-]*)", "#"),  # Paths and IDs, but not "G1a".
     (r"[ \t]+", " "),
 )
-# From the inside out: lists and maps, and what is said in parentheses of this run, which
-# leaves a mark for the parentheses around it.
-_BRACKETS = _rules(
+# Applied once per nesting level, innermost first. Parentheses that contain a value are replaced by
+# a NUL marker, so that the enclosing parentheses are removed too.
+_BRACKETS = _compile(
     (r"\[[^\[\]]*\]|\{[^{}]*\}", "#"),
     (r" ?\((?=\)|[^()]*(?:[#\0]|\bnode\b))[^()]*\)", "\0"),
 )
-_DEEPEST = 4
-_CIRCUMSTANCES = _rules(
-    (r" by process #| of key #| through node|,? (?:at|still after|line) #(?=[,:]|$| and)", ""),
-    (r"^key #: |, so not [^:]*|(?<=node), \w+ of epoch #,", ""),
-    (r", (?:# after|after|at the same moment as) .* had .*", ", after another operation"),
-    (r"only the failed \w+(?: \([^()]*\))? asked", "only a failed operation asked"),
-    (r"(#|\bnode)(?:(?:,| and| or| \|| ->)? (?:\1(?: more)?|\.\.\.))+", r"\1"),  # one, or several
-    (r"^found\b(?!.*, (?:not|though) ).*", "found #"),  # rows that a promise does not allow
-    (r"# (\w+) is\b", r"# \1s are"),
+_MAX_NESTING = 4
+_ENUMERATIONS = _compile(
+    (r"(#|\bnode)(?:(?:,| and| or| \|| ->)? (?:\1(?: more)?|\.\.\.))+", r"\1"),
     (r": #$", ""),
 )
 _COLON = re.compile(r":(?:\s|$)")
-_VARIED = re.compile(r"#|\bnode\b")
-# What a program died of, in the last lines of its log.
-_DIED_OF = re.compile(r"\n *(?:(panic: .*)|([\w.]*(?:Error|Exception))\b.*\s*\Z)")
-
-
-def reason(cause: str | None, *, whole: bool = False) -> str:
-    """The general part of a cause. What follows a semicolon tells of this run only. So does what
-    follows the name of a rule and a colon, unless the `whole` of it is wanted.
-
-    >>> reason("read by process 3 returned 7 at 3.25 s, which nobody had written; in a partition")
-    'read returned #, which nobody had written'
-    >>> reason("lost update: process 6 and process 0 both made 2")
-    'lost update'
-    >>> reason("one vote a term: n1 forgot that it voted for n5", whole=True)
-    'one vote a term: node forgot that it voted for node'
-    """
-    cause = (cause or "").strip()
-    text = _changed(cause[:LOOKED_AT].partition("\n")[0], _VALUES + _BRACKETS * _DEEPEST)
-    text = re.split(r";(?:\s|$)", text.replace("\0", ""), maxsplit=1)[0]
-    text = _changed(text if whole else _rule(text), _CIRCUMSTANCES).strip(" :,")
-    if whole and (died := _DIED_OF.search(cause[-LOOKED_AT:])):
-        text += f": {reason(died[1] or died[2], whole=True)}"
-    return text[:LONGEST]
-
-
-def _changed(text: str, rules: tuple[tuple[re.Pattern[str], str], ...]) -> str:
-    for pattern, words in rules:
-        text = pattern.sub(words, text)
-    return text
-
-
-def _rule(text: str) -> str:
-    """The text up to the colon after which it tells of this run. A label such as "job #" is not
-    yet the rule."""
-    general, *more = _COLON.split(text)
-    for part in more:
-        is_label = len(general.split()) <= 2 and general.endswith(("#", "node"))
-        if _VARIED.search(part) and not is_label:
-            break
-        general += f": {part}"
-    return general
+_PLACEHOLDER = re.compile(r"#|\bnode\b")
 
 
 def normalize_message(text: str) -> str:
-    """Remove the parts of another program's message that vary between runs."""
-    return reason(text, whole=True)
+    """Remove the parts of another program's message that vary between runs.
+
+    Only the first line is kept, up to its first semicolon. Do not use this on Weaklink's own text.
+
+    >>> normalize_message("one vote per term: n1 voted for n2 and n3 in term 7; stopping")
+    'one vote per term: node voted for node in term #'
+    """
+    first_line = text.strip()[:MAX_SCANNED].partition("\n")[0]
+    masked = _substitute(first_line, _VALUES + _BRACKETS * _MAX_NESTING).replace("\0", "")
+    first_clause = re.split(r";(?:\s|$)", masked, maxsplit=1)[0]
+    return _substitute(first_clause, _ENUMERATIONS).strip(" :,")[:MAX_NORMALIZED]
+
+
+def normalize_summary(text: str) -> str:
+    """Normalize a message of the form "summary: details", and drop details that contain values.
+
+    A short label such as "job 7" is not a summary, so the text after it is kept.
+
+    >>> normalize_summary("lost update: clients 6 and 0 both wrote 2")
+    'lost update'
+    >>> normalize_summary("job 7: ran 2 times")
+    'job #: ran # times'
+    """
+    summary, *parts = _COLON.split(normalize_message(text))
+    for part in parts:
+        is_label = len(summary.split()) <= 2 and summary.endswith(("#", "node"))
+        if _PLACEHOLDER.search(part) and not is_label:
+            break
+        summary += f": {part}"
+    return summary
+
+
+def _substitute(text: str, rules: _Substitutions) -> str:
+    for pattern, replacement in rules:
+        text = pattern.sub(replacement, text)
+    return text

@@ -9,12 +9,13 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from weaklink.checker.base.budget import bytes_words
+from weaklink.checker.base.budget import memory_limit_reached
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, decide
 from weaklink.checker.linearizability.encode.operations import Task
 from weaklink.checker.linearizability.search.common import Meter, Progress
 from weaklink.checker.models.base import Model
 from weaklink.harness.contracts.checker import Budget
+from weaklink.harness.contracts.findings import Finding
 
 FIRST_ROUND = 8  # slices of work for a key
 GROWTH = 4  # of a round over the one before
@@ -45,7 +46,7 @@ class Rounds(Generic[T]):
         self._memory, self._meter, self._report = memory_limit, Meter(memory_limit), report
         self._progress = {place: Progress() for place in works}  # of those that are not decided
         self._works = {p: work(self._meter, self._progress[p]) for p, work in works.items()}
-        self.stopped: str | None = None
+        self.stopped: Finding | None = None
 
     @property
     def reached(self) -> dict[int, Reached]:
@@ -87,7 +88,7 @@ class Rounds(Generic[T]):
             return
         if self._meter.full:
             self._works.pop(place).close()
-            self.stopped = f"memory limit of {bytes_words(self._memory)}"
+            self.stopped = memory_limit_reached(self._memory)
 
 
 def deciding(model: Model, keys: Mapping[int, Sequence[Task]]) -> dict[int, Work[KeyVerdict]]:

@@ -19,12 +19,14 @@ from multiprocessing.connection import Connection, wait
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.base.budget import (
     TimeBudget,
     budget_after,
     bytes_words,
     compiling,
+    memory_limit_reached,
     tell_compiling,
 )
 from weaklink.checker.base.subprocesses import working
@@ -34,6 +36,7 @@ from weaklink.checker.linearizability.encode.operations import Task
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.checker import Budget
+from weaklink.harness.contracts.findings import Code, Finding
 
 GRACE = 5.0  # seconds a worker has beyond the time limit to say how far it came
 LOOK_EVERY = 0.1  # seconds between two looks at the budget
@@ -62,7 +65,7 @@ class Message(Struct, frozen=True):
     verdicts: dict[int, KeyVerdict]
     is_last: bool = False
     reached: dict[int, Reached] = {}
-    stopped: str | None = None
+    stopped: Finding | None = None
     failed: str | None = None
     compiling: bool = False
 
@@ -80,7 +83,7 @@ class Workers:
         self._jobs = jobs
         self._report = report
         self.reached = dict(reached)
-        self.stopped: str | None = None
+        self.stopped: Finding | None = None
         self.failed: str | None = None
 
     def run(
@@ -101,9 +104,10 @@ class Workers:
         with ExitStack() as stack:
             module = "weaklink.checker.linearizability.dispatch.workers"
             self._listen([stack.enter_context(working(it, module)) for it in orders], budget)
-        if memory < memory_limit and self.stopped == f"memory limit of {bytes_words(memory)}":
+        if memory < memory_limit and self.stopped == memory_limit_reached(memory):
             each = f"{bytes_words(memory)} for each of {len(shares)} processes"
-            self.stopped = f"memory limit of {bytes_words(memory_limit)} ({each})"
+            total = memory_limit_reached(memory_limit)
+            self.stopped = replace(total, message=f"{total} ({each})")
 
     def _listen(self, workers: Sequence[subprocess.Popen[bytes]], budget: Budget) -> None:
         """Hear all workers out; those that say nothing long after the budget is spent are left."""
@@ -116,7 +120,9 @@ class Workers:
                 try:
                     message = pipe.recv()
                 except (EOFError, OSError):
-                    why = f"a worker process ended by itself ({pipes[pipe].wait()})"
+                    status = pipes[pipe].wait()
+                    text = f"a worker process exited unexpectedly ({status})"
+                    why = Code.WORKER_CRASHED.finding(text, exit_status=status)
                     message = Message({}, True, stopped=why)
                 compiled[pipe].close()
                 if message.compiling:
@@ -168,6 +174,8 @@ def main() -> None:
     except BrokenPipeError:
         return  # nobody waits for it any more
     except MemoryError:
-        send(Message({}, True, stopped="the machine has no more memory"))
+        send(
+            Message({}, True, stopped=Code.OUT_OF_MEMORY.finding("the machine has no more memory"))
+        )
     except Exception as error:  # such as a model that only the other process has
         send(Message({}, True, failed=f"{type(error).__name__}: {error}"))

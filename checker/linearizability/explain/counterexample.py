@@ -12,6 +12,7 @@ from weaklink.checker.linearizability.encode.operations import FOREVER, Task, cl
 from weaklink.checker.linearizability.search.state_table import Table
 from weaklink.checker.models.base import OBSERVER, READS, Model
 from weaklink.harness.contracts.checker import Edge, Fold
+from weaklink.harness.contracts.findings import Code
 
 MOST_NAMED = 20  # operations that an explanation lists
 
@@ -110,6 +111,7 @@ class Explanation(Struct, frozen=True):
     saw what it asked for. `needed` are those whose answers it rests on, if that is known already.
     """
 
+    code: Code
     core: tuple[Task, ...]
     edges: tuple[Edge, ...]
     sentence: str
@@ -125,11 +127,11 @@ class Explanation(Struct, frozen=True):
 
 
 def explanation_of(
-    tasks: Iterable[Task], edges: Iterable[Edge], sentence: str, kind: str
+    code: Code, tasks: Iterable[Task], edges: Iterable[Edge], sentence: str, kind: str
 ) -> Explanation:
     """An explanation whose core are these tasks, each once, in the order of the history."""
     core = {task.at: task for task in tasks}
-    return Explanation(tuple(core[at] for at in sorted(core)), tuple(edges), sentence, kind)
+    return Explanation(code, tuple(core[at] for at in sorted(core)), tuple(edges), sentence, kind)
 
 
 def real_time(first: int, second: int) -> Edge:

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.base.violation import location_fields
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, now
 from weaklink.checker.linearizability.encode.operations import FOREVER, Task, Tasks, columns, until
 from weaklink.checker.linearizability.explain import verify
@@ -21,7 +22,7 @@ from weaklink.checker.linearizability.explain.messages import (
     sets,
     versions,
 )
-from weaklink.checker.linearizability.explain.messages.phrases import Case
+from weaklink.checker.linearizability.explain.messages.phrases import Case, call_at
 from weaklink.checker.linearizability.explain.partial_linearizations import how_far
 from weaklink.checker.linearizability.explain.required_responses import (
     Answers,
@@ -34,7 +35,8 @@ from weaklink.checker.linearizability.monitors.register import Conflict, standal
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, same, unseen
 from weaklink.harness.analysis.fault_intervals import background, fault_words
 from weaklink.harness.contracts.checker import Anomaly, Budget, Edge, Fold
-from weaklink.harness.history.history import History
+from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.history.history import Call, History
 
 MOST_OPS = 500  # of a window, nearest to the failing operation
 SLICES = 64  # of work to find out whether a violation rests on an answer that was given later
@@ -79,7 +81,15 @@ def explain(
     told |= set() if story.failed is None else {story.failed}
     anomaly = naming(history, anomaly, story.needed or answers.needed(told), given)
     notes = (*hidden_answers(history, model, tasks, anomaly), *anomaly.notes)
-    return replace(anomaly, attempts=attempts, notes=notes, headline=generic.headline(case))
+    headline = generic.headline(case)
+    finding = finding_at(story.code, headline, call_at(history, case.wrong.at))
+    return replace(anomaly, attempts=attempts, notes=notes, headline=headline, finding=finding)
+
+
+def finding_at(code: Code, message: str, call: Call) -> Finding:
+    """Create the finding for an operation that cannot be linearized."""
+    fields = {"operation": call.invoke.f, "outcome": call.last.type, **location_fields(call)}
+    return code.finding(message, **fields)
 
 
 def _tell_exact(

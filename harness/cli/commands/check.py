@@ -26,6 +26,7 @@ from weaklink.harness.base.plugins import own
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.contracts.checker import Checker, Quote, Result, Verdict, quoted
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.formats.assumptions import notes
 from weaklink.harness.history.formats.column_mapping import Names
 from weaklink.harness.history.formatting import clean, several, visible
@@ -89,6 +90,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
     anomalies: tuple[dict[str, object], ...] = ()  # each with what contradicts what
     quotes: tuple[Quote, ...] = ()  # what nodes said that is wrong
     error: ErrorInfo | None = None  # why the file cannot be read
+    findings: tuple[Finding, ...] = ()
 
 
 def terms(
@@ -292,7 +294,7 @@ def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) 
     broken = tuple(data.pop("broken", ()))
     checked = Checked(name, ETCD, result.verdict, ops, _ms(started), _ms(begun), result.cause, data)
     if json:
-        say_json(replace(checked, anomalies=broken))
+        say_json(replace(checked, anomalies=broken, findings=result.findings))
         return _EXITS[result.verdict]
     figures = [
         several(ops, "op"),
@@ -358,6 +360,7 @@ def _check_file(file: str, how: Terms) -> _Judged:
         dict(result.data) if has_data else {},
         [*notes(history, cas_mismatch=how.cas_mismatch), *_assumptions(result), *hinted],
         quotes=(*result.quotes, *(quote for one in said.values() for quote in one.quotes)),
+        findings=(*result.findings, *(item for one in said.values() for item in one.findings)),
     )
     return _Judged(checked, _EXITS[result.verdict], history, result, checker)
 
@@ -436,14 +439,16 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
             checker = _checker(how, history.values, shown.update)
             result = checker.check(history, budget)
         except MemoryError:
-            return Result(Verdict.UNKNOWN, "the machine has no more memory"), ""
+            return Result.unknown(Code.OUT_OF_MEMORY.finding("the machine has no more memory")), ""
         except Exception as error:
             why = _model_error(error, how.model)
             if why is None:
                 raise
-            return Result(Verdict.UNKNOWN, f"the model broke: {why}"), ""
+            message, exception = f"the model broke: {why}", type(error).__name__
+            return Result.unknown(Code.MODEL_CRASHED.finding(message, exception=exception)), ""
     if result.verdict == Verdict.VALID and not _has_ok(history):
-        result = Result(Verdict.UNKNOWN, "too little observed: no operation was ok")
+        message = "too little observed: no operation was ok"
+        result = Result.unknown(Code.NO_SUCCESSFUL_OPERATIONS.finding(message))
     return advised(result, *RAISE), checker.name
 
 

@@ -16,6 +16,7 @@ from weaklink.harness.cli.commands.run import plain, write_index
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
 from weaklink.harness.runner import plan_loader
@@ -23,7 +24,7 @@ from weaklink.harness.runner.build import describe_system, guess_driver_kind, sy
 from weaklink.harness.runner.repro_command import replay_command
 from weaklink.harness.runner.run import check_all, of_a_part
 from weaklink.harness.store.run_directory import StoredRun, ask_inside, load_run
-from weaklink.harness.store.run_result import Judged, headline, judge
+from weaklink.harness.store.run_result import Judged, headline, judge_results
 
 
 class Again(Struct, frozen=True):
@@ -145,12 +146,11 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
                 stored.get("cause"),
                 stored.get("data") or {},
                 headline=str(stored.get("headline") or ""),
+                findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
             )
     if "convergence" not in results and not run.history.dumps:
         ended += ("convergence is not judged: nothing is kept of what the nodes held",)
-    expect = run.plan.expect
-    judged = {name: judge(name, result, expect) for name, result in results.items()}
-    return Again(run, results, judged, ended)
+    return Again(run, results, judge_results(results, run.plan), ended)
 
 
 def _ended(run: StoredRun) -> tuple[str, ...]:

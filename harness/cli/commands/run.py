@@ -224,7 +224,12 @@ def plain(
         "driver": driver,
         "folder": str(folder) if folder else None,
         "results": {
-            name: {"verdict": one.verdict, "expected": one.expected, "cause": one.cause}
+            name: {
+                "verdict": one.verdict,
+                "expected": one.expected,
+                "cause": one.cause,
+                "findings": one.findings,
+            }
             for name, one in results.items()
         },
         "exit": code,

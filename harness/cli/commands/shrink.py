@@ -54,7 +54,8 @@ from weaklink.harness.store.run_directory import (
     point,
     write_whole,
 )
-from weaklink.harness.store.run_result import Judged, RunResult, expected, wrongs
+from weaklink.harness.store.run_result import Judged, RunResult, expected, failure_signatures
+from weaklink.harness.store.signature import Signature
 
 LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
 AGAIN = 5  # runs of the smallest plan of a live run
@@ -177,11 +178,11 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     return Smaller(small, is_smallest, outcome, shown, f"{gain}: {path}")
 
 
-def _first(plan: Plan, stored: StoredRun, wrong: str) -> Failed:
+def _first(plan: Plan, stored: StoredRun, wrong: Signature) -> Failed:
     """The run that was kept. Its files do not say which operations prove the failure, so that check
     is made again."""
     every = build.test(replace(plan, stop_on="")).checkers
-    checkers = {name: one for name, one in every.items() if _is_of(wrong, name)}
+    checkers = {name: one for name, one in every.items() if name == wrong.check}
     checked = check_all(checkers, stored.history)
     return _failed(plan, stored.history, checked, stored.results.get("figures", {}), wrong)
 
@@ -191,18 +192,14 @@ def _failed(
     history: History,
     checked: Mapping[str, Result],
     figures: Mapping[str, Any],
-    wrong: str,
+    wrong: Signature,
 ) -> Failed:
-    result = next((one for name, one in checked.items() if _is_of(wrong, name)), None)
-    stopped = figures.get("simulated_end") if _is_of(wrong, "invariants") else None
+    result = checked.get(wrong.check)
+    stopped = figures.get("simulated_end") if wrong.check == "invariants" else None
     return failed(plan, history, result, stopped)
 
 
-def _is_of(wrong: str, checker: str) -> bool:
-    return wrong.startswith(f"{checker}: ")
-
-
-def _shown(folder: Path, plan: Plan, results: Mapping[str, Any]) -> tuple[Plan, str]:
+def _shown(folder: Path, plan: Plan, results: Mapping[str, Any]) -> tuple[Plan, Signature]:
     """What a run showed that its plan does not expect, and the plan; where there is nothing else,
     what it does expect, and the plan without that. `results` are those of results.json. Raises
     UserError for a run that showed nothing."""
@@ -214,9 +211,9 @@ def _shown(folder: Path, plan: Plan, results: Mapping[str, Any]) -> tuple[Plan, 
     raise UserError(f"{folder}: no check of this run is invalid: there is nothing to look for")
 
 
-def _wrongs(results: Mapping[str, Judged], expect: Mapping[str, str]) -> tuple[str, ...]:
+def _wrongs(results: Mapping[str, Judged], expect: Mapping[str, str]) -> tuple[Signature, ...]:
     """What went wrong for a plan that expects this."""
-    return wrongs(
+    return failure_signatures(
         {name: replace(one, expected=expected(name, expect)) for name, one in results.items()}
     )
 
@@ -276,7 +273,7 @@ class _Tries:
     smallest run that did. A simulated run takes `longest` s at most. One with more faults or more
     operations than the first is no gain: without some faults, clients get more done."""
 
-    def __init__(self, wrong: str, first: Failed, *, longest: float) -> None:
+    def __init__(self, wrong: Signature, first: Failed, *, longest: float) -> None:
         self._wrong, self._longest = wrong, longest
         self._first = self.best = first
         self.count = 0
@@ -304,7 +301,7 @@ class _Tries:
         run = self.once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "settle": 0})
         )
-        if run and _is_of(self._wrong, "invariants") and (run.until or 0) < plan.time_limit:
+        if run and self._wrong.check == "invariants" and (run.until or 0) < plan.time_limit:
             return replace(run, plan=plan)
         return run and self.once(plan)
 

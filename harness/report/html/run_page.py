@@ -34,7 +34,7 @@ from weaklink.harness.report.warnings import (
 )
 from weaklink.harness.store.message_log import FILE as MESSAGES
 from weaklink.harness.store.run_directory import BRIEF, write_whole
-from weaklink.harness.store.run_result import Judged, called, finding, headline
+from weaklink.harness.store.run_result import Judged, describe_check, finding, headline
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -65,6 +65,7 @@ class VerdictRow(Struct, frozen=True):
     expected: Verdict
     cause: str
     data: Any
+    is_property: bool = False
 
     @property
     def tone(self) -> str:
@@ -91,7 +92,8 @@ def verdicts(judged: Mapping[str, Judged]) -> list[VerdictRow]:
     rows = []
     for name, one in judged.items():
         cause = cause_in(replace(one, cause=clean(one.cause or "")), judged)
-        rows.append(VerdictRow(name, one.verdict, one.expected, cause, readable(_plain(one.data))))
+        data = readable(_plain(one.data))
+        rows.append(VerdictRow(name, one.verdict, one.expected, cause, data, one.is_property))
     order, stopped = {"bad": 0, "unsure": 1, "good": 2}, is_stopped(judged)
     return sorted(
         rows,
@@ -108,14 +110,15 @@ def _plain(data: Mapping[str, Any]) -> Any:
     return msgspec.to_builtins(data, enc_hook=str)
 
 
-def say_plainly(checker: str, verdict: Verdict) -> str:
+def say_plainly(checker: str, verdict: Verdict, *, is_property: bool = False) -> str:
     """A verdict without what was expected: "not linearizable", 'the check "lost" failed'."""
     came = {Verdict.VALID: "passed", Verdict.INVALID: "failed"}.get(verdict, "gave no verdict")
-    if " " in checker:
+    if is_property:
         came = {Verdict.VALID: "holds", Verdict.INVALID: "is broken"}.get(
             verdict, "could not be judged"
         )
-    return _SAY.get((checker, verdict), f"{called(checker)} {came}")
+    check = describe_check(checker, is_property=is_property)
+    return _SAY.get((checker, verdict), f"{check} {came}")
 
 
 def say(row: VerdictRow) -> str:
@@ -124,7 +127,8 @@ def say(row: VerdictRow) -> str:
     if row.name == INVARIANTS and row.verdict == Verdict.INVALID:
         words = "an invariant is broken"
     else:
-        words = row.data.get("statement") or say_plainly(row.name, row.verdict)
+        plain = say_plainly(row.name, row.verdict, is_property=row.is_property)
+        words = row.data.get("statement") or plain
     if row.expected == Verdict.VALID or row.tone == "unsure":
         return words
     return f"{words}, {'as the plan expects' if row.tone == 'good' else 'but was expected to fail'}"

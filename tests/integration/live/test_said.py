@@ -110,7 +110,10 @@ def journal(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ("bug", "failure"),
     [
         ("false", ""),
-        ("true", 'journal: assertions: the assertion "records are numbered in order" failed'),
+        (
+            "true",
+            'journal: assertions: assertion-failed(assertion="records are numbered in order")',
+        ),
     ],
 )
 def test_a_program_in_go_is_judged_by_its_assertions(

@@ -18,6 +18,7 @@ from weaklink.checker.linearizability.monitors.append_only import DOUBLED, LATE,
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
 from weaklink.checker.models.base import same
 from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -70,31 +71,33 @@ def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     tasks, kind = (*violation.tasks, last), violation.kind
     if kind != LATE:
-        return explanation_of(tasks, (), _tell_mismatch(history, violation), kind)
+        code, sentence = _tell_mismatch(history, violation)
+        return explanation_of(code, tasks, (), sentence, kind)
     high, low = violation.tasks[:2]
     sentence = phrases.after(history, low, high)
     if low.f != "read":
         sentence += f", though {say(history, low).what} comes before that"
     sentence += phrases.shown_by(history, last, (high, low))
-    story = explanation_of(tasks, _cycle_edges(violation), sentence, kind)
+    story = explanation_of(Code.REAL_TIME_CONFLICT, tasks, _cycle_edges(violation), sentence, kind)
     return replace(story, blamed=low) if low.f == "read" and low.must else story
 
 
-def _tell_mismatch(history: History, violation: Contradiction) -> str:
+def _tell_mismatch(history: History, violation: Contradiction) -> tuple[Code, str]:
     first, second = violation.tasks[0], violation.tasks[-1]
     whole, what = say(history, first).whole, formatting.value(violation.value)
     if violation.kind == PARTED:
-        return phrases.both(history, second, first, _parting(second.result, first.result))
+        difference = _parting(second.result, first.result)
+        return Code.DIVERGENT_READS, phrases.both(history, second, first, difference)
     if violation.kind == DOUBLED:
         if first.f == "read":
-            return f"{whole}, with {what} twice, which was appended once"
-        return phrases.both(history, first, second, f"both came to {what}")
+            return Code.ELEMENT_DUPLICATED, f"{whole}, with {what} twice, which was appended once"
+        return Code.DUPLICATE_RESULT, phrases.both(history, first, second, f"both came to {what}")
     if first.f == "read" and isinstance(first.result, tuple):
         nobody = phrases.nobody(history, first.at, violation.value, "appended")
-        return f"{whole}, with {what}, {nobody}"
+        return Code.UNWRITTEN_VALUE, f"{whole}, with {what}, {nobody}"
     if first.f != "read" and first.result < 1:
-        return f"{whole}, which is less than was added"
-    return f"{whole}, which is more than all increments add up to"
+        return Code.COUNTER_TOO_LOW, f"{whole}, which is less than was added"
+    return Code.COUNTER_TOO_HIGH, f"{whole}, which is more than all increments add up to"
 
 
 def _parting(a: Any, b: Any) -> str:

@@ -29,6 +29,7 @@ from weaklink.checker.models.base import READS, UNKNOWN, Model, same, tag, unsee
 from weaklink.checker.models.lock import FencedLock, fence
 from weaklink.checker.models.register import is_pair
 from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -73,16 +74,21 @@ def tell(
     sure = core.sure
     before = max((t for t in sure if t.ret < last.call), key=lambda t: t.ret, default=None)
     sentence = phrases.after(history, last, before) if before else say(history, last).whole
+    code = Code.REAL_TIME_CONFLICT if before else Code.NOT_LINEARIZABLE
     if itself := _self_contradiction(last):
+        code = Code.SELF_CONTRADICTION
         sentence += itself
     elif other is None:
         sentence += _only(model, states, last)
     elif last.f == "txn":
+        code = Code.REAL_TIME_CONFLICT if before else Code.CIRCULAR_DEPENDENCY
         sentence += f", which needs {say(history, other)}, and that cannot have come before it"
     elif last.f == "acquire":
+        code = Code.TOKEN_REUSED
         twice = f"the token {fence(last.result)} was given out twice"
         sentence = phrases.both(history, last, other, twice)
     else:
+        code = Code.DUPLICATE_RESULT
         sentence = phrases.both(
             history, last, other, f"both came to {formatting.value(last.result)}"
         )
@@ -90,6 +96,7 @@ def tell(
     in_time = real_time_edges([task for task in shown if task in sure])
     edges = (*(replace(e, label="") for e in in_time), *_unique_wr(model, prefix, shown))
     return Explanation(
+        code,
         tuple(shown),
         edges,
         sentence,

@@ -8,6 +8,7 @@ from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import Case
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
 from weaklink.checker.models.lock import fence
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -44,4 +45,5 @@ def headline(case: Case) -> str | None:
 def tell(history: History, twice: Contradiction, last: Task) -> Explanation:
     """The story of an id that was given out twice."""
     first, second = twice.tasks
-    return explanation_of(twice.tasks, (), phrases.after(history, second, first), twice.kind)
+    sentence = phrases.after(history, second, first)
+    return explanation_of(Code.DUPLICATE_RESULT, twice.tasks, (), sentence, twice.kind)

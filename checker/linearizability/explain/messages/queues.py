@@ -24,6 +24,7 @@ from weaklink.checker.linearizability.monitors.collections import TWICE, Disorde
 from weaklink.checker.linearizability.monitors.element_intervals import EMPTY
 from weaklink.checker.models.base import UNKNOWN, same
 from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -52,6 +53,7 @@ def headline(case: Case) -> str | None:
 def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     if isinstance(violation, Disorder):
+        code = Code.FALSE_EMPTY if violation.kind == EMPTY else Code.OUT_OF_ORDER_DELIVERY
         blamed, named = _blamed(violation), [violation.first, *(p.put for p in violation.lives)]
         sentence, edges = _tell_order(history, violation), _forced(violation)
         if wild := violation.wild:
@@ -59,13 +61,15 @@ def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
             sentence += f", whatever the {takes} without an answer took"
         sentence += phrases.shown_by(history, last, named)
     elif violation.kind == TWICE:
+        code = Code.DUPLICATE_DELIVERY
         blamed, (second, first, put) = None, violation.tasks
         sentence = phrases.both(history, second, first, f"it was {DONE[put.f]} once")
         edges = [_taken(Pair(put, take)) for take in (first, second)]
     else:
+        code = Code.UNWRITTEN_VALUE if len(violation.tasks) == 1 else Code.FUTURE_VALUE
         blamed = violation.tasks[0]
         sentence, edges = _tell_phantom(history, *violation.tasks)
-    story = explanation_of((*violation.tasks, last), edges, sentence, violation.kind)
+    story = explanation_of(code, (*violation.tasks, last), edges, sentence, violation.kind)
     return replace(story, blamed=blamed) if blamed and blamed.must else story
 
 

@@ -17,6 +17,7 @@ from weaklink.checker.linearizability.monitors.register import Conflict
 from weaklink.checker.models.base import READS, UNKNOWN, Model, same
 from weaklink.harness.base.durations import show
 from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -102,7 +103,15 @@ def _told_of(
     seen = (edge for edge in story.edges if edge.kind == "wr")
     edges = (*seen, real_time(proof.at, read.at), _older(read.at, proof.at))
     core = story.core if proof in story.core else (proof, *story.core)
-    return replace(story, core=core, sentence=sentence, edges=edges, blamed=read, newer=proof)
+    return replace(
+        story,
+        code=Code.REAL_TIME_CONFLICT,
+        core=core,
+        sentence=sentence,
+        edges=edges,
+        blamed=read,
+        newer=proof,
+    )
 
 
 def _age(write: Task) -> int:
@@ -174,12 +183,12 @@ class _Teller:
     def _say(self, i: int) -> formatting.Phrase:
         return say(self._history, self._v.tasks[i])
 
-    def _story(self, sentence: str, edges: Sequence[Edge] = ()) -> Explanation:
+    def _story(self, code: Code, sentence: str, edges: Sequence[Edge] = ()) -> Explanation:
         tasks = self._v.tasks
         core = {task.at: task for task in (*(tasks[i] for i in self._core), self._last)}
         edges = [replace(e, source=tasks[e.source].at, target=tasks[e.target].at) for e in edges]
         kind = self._conflict.kind
-        return Explanation(tuple(core.values()), tuple(dict.fromkeys(edges)), sentence, kind)
+        return Explanation(code, tuple(core.values()), tuple(dict.fromkeys(edges)), sentence, kind)
 
     def phantom(self) -> Explanation:
         """A value that was read before anybody had written it."""
@@ -195,14 +204,15 @@ class _Teller:
         if writer is None:
             source, why = phrases.failed(self._history, self._last.at, wanted)
             whole += f", {why}" if why else self._never(wanted, task.f == "cas")
-            return replace(self._story(whole), failed=source)
+            code = Code.UNWRITTEN_VALUE if source is None else Code.FAILED_WRITE_VISIBLE
+            return replace(self._story(code, whole), failed=source)
         called = self._history.ops[self._v.tasks[writer].at].time
         returned = self._history.ops[self._history.partner[self._last.at]].time
         early = show(called - returned) + " " if self._history.timed else ""
         sentence = f"{whole}, {early}before {self._say(writer).what} was called"
         self._core.insert(0, writer)
         seen = Edge(writer, needs, "wr", formatting.value(wanted))
-        return self._story(sentence, [real_time(first, writer), seen])
+        return self._story(Code.FUTURE_VALUE, sentence, [real_time(first, writer), seen])
 
     def _writer(self, value: int) -> int | None:
         return next((i for i, new in enumerate(self._v.new) if new == value), None)
@@ -220,19 +230,22 @@ class _Teller:
         """Compare-and-sets that exclude each other, or a refusal that contradicts itself."""
         said = [self._say(i) for i in self._conflict.tasks]
         if self._conflict.kind == register.IMPOSSIBLE:
+            code = Code.SELF_CONTRADICTION
             sentence = f"{said[0].whole}, though that is the value it compared with"
         elif self._conflict.kind == register.DOUBLE_CAS:
+            code = Code.LOST_UPDATE
             sentence = (
                 f"{said[-2].whole} and {said[-1].whole}: both took effect, though the value "
                 "they compared with was there only once"
             )
         else:
+            code = Code.CIRCULAR_DEPENDENCY
             each = ", ".join(map(str, said))
             sentence = f"no write leads to {each}: each follows only from another of them"
         if self._conflict.proof:
             seen = ", ".join(self._say(i).whole for i in self._conflict.proof)
             sentence += f"; what had no answer is known from {seen}"
-        return self._story(sentence, self._reads_from(self._core))
+        return self._story(code, sentence, self._reads_from(self._core))
 
     def between(self) -> Explanation:
         """Two blocks, each before the other in real time."""
@@ -240,7 +253,7 @@ class _Teller:
         edges = self._reads_from(self._core)
         for (a, b), (c, back) in ((first, second), (second, first)):
             edges += self._forced(a, b) + self._overwritten(a, c, back)
-        return self._story(self._words(first, second), edges)
+        return self._story(Code.REAL_TIME_CONFLICT, self._words(first, second), edges)
 
     def _forced(self, a: int, b: int) -> list[Edge]:
         """What a pair in real time forces: one value before another. For the operation that cannot
@@ -280,7 +293,7 @@ class _Teller:
             v, tasks = self._v, self._conflict.tasks
             ends = (i for i in tasks if v.kind[i] == CAS and v.old[i] == v.old[earlier])
             edges += [_older(earlier, i) for i in ends]
-        return self._story(self._words((later, earlier)), edges)
+        return self._story(Code.REAL_TIME_CONFLICT, self._words((later, earlier)), edges)
 
     def kept(self) -> Explanation:
         """A refusal of the value that was there all the time."""
@@ -297,7 +310,7 @@ class _Teller:
             sentence += f", and {late} was called after it had returned"
         else:
             sentence += ", and nothing else can have been written before it returned"
-        return self._story(sentence, edges)
+        return self._story(Code.SPURIOUS_CAS_FAILURE, sentence, edges)
 
     def _reads_from(self, core: Sequence[int]) -> list[Edge]:
         """What of the core saw, or compared with, a value that another of the core wrote."""

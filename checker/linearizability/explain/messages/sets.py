@@ -21,6 +21,7 @@ from weaklink.checker.linearizability.monitors.sets import DOUBLED, LATE, LOST, 
 from weaklink.checker.models.base import READS, freeze, tag
 from weaklink.checker.models.collections import elements
 from weaklink.harness.contracts.checker import Edge
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -74,18 +75,24 @@ def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     """The story of a violation; `last` is the operation at whose return it was complete."""
     first, other, failed = violation.tasks[0], violation.tasks[-1], None
     if violation.kind == LOST:
-        sentence = _tell_lost(history, violation, last)
+        code, sentence = Code.ELEMENT_LOST, _tell_lost(history, violation, last)
     elif violation.kind == LATE:
-        sentence = _tell_late(history, first, other, last)
+        code, sentence = Code.REAL_TIME_CONFLICT, _tell_late(history, first, other, last)
     elif violation.kind == PARTED:
+        code = Code.DIVERGENT_READS
         sentence = phrases.both(history, first, other, "neither has all that is in the other")
     elif violation.kind == DOUBLED:
+        code = Code.ELEMENT_DUPLICATED
         seen = elements(first.result)
         twice = next(e for i, e in enumerate(seen) if e in seen[:i])
         sentence = f"{say(history, first).whole}, with {formatting.value(twice)} twice"
     else:
         sentence, failed = _tell_phantom(history, violation)
-    story = explanation_of((*violation.tasks, last), (), sentence, violation.kind)
+        if any(task.f == "add" for task in violation.tasks):
+            code = Code.FUTURE_VALUE
+        else:
+            code = Code.UNWRITTEN_VALUE if failed is None else Code.FAILED_WRITE_VISIBLE
+    story = explanation_of(code, (*violation.tasks, last), (), sentence, violation.kind)
     return replace(story, edges=tuple(_edges(violation, story.core)), failed=failed)
 
 

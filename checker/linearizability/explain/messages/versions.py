@@ -11,8 +11,16 @@ from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
 from weaklink.checker.linearizability.monitors.versioned import MISTOLD, PARTED, REFUSED
 from weaklink.checker.models.base import READS
 from weaklink.checker.models.register import version_in
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+
+_CODES = {
+    MISTOLD: Code.WRONG_VERSION,
+    append_only.DOUBLED: Code.DUPLICATE_RESULT,
+    PARTED: Code.VERSION_CONFLICT,
+    REFUSED: Code.SPURIOUS_CAS_FAILURE,
+}
 
 
 def headline(case: Case) -> str | None:
@@ -31,7 +39,8 @@ def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
     if violation.kind == append_only.LATE:
         return counters_and_lists.tell(history, violation, last)
     sentence = _words(history, violation, last)
-    return explanation_of((*violation.tasks, last), (), sentence, violation.kind)
+    code = _CODES.get(violation.kind, Code.UNWRITTEN_VALUE)
+    return explanation_of(code, (*violation.tasks, last), (), sentence, violation.kind)
 
 
 def _words(history: History, violation: Contradiction, last: Task) -> str:

@@ -31,6 +31,7 @@ from weaklink.checker.etcd.replay import judge
 from weaklink.checker.etcd.violation import HEADLINES
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import Result
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.formats.etcd import Place, Report, opened
 
 SAMPLE = ROOT / "docs" / "examples" / "etcd-report"
@@ -252,9 +253,9 @@ def test_gaps_that_take_too_long_are_unknown() -> None:
     class Short:
         looks = 0
 
-        def expired(self) -> str | None:
+        def expired(self) -> Finding | None:
             self.looks += 1
-            return "time limit" if self.looks > 5 else None
+            return Code.TIME_LIMIT.finding("time limit") if self.looks > 5 else None
 
     ops, _ = in_turn(*(put(key, "1") for key in "bcdefghijklm"), read("a"))
     for op in ops[1:-1]:

@@ -210,18 +210,9 @@ def test_a_model_that_does_not_know_unseen_answers_is_still_explained() -> None:
     assert result.verdict == Verdict.INVALID and result.anomalies
 
 
-def test_a_misspelt_member_is_an_error_and_a_helper_is_none() -> None:
-    with pytest.raises(TypeError, match="Slip has `knid`: did you mean `kind`"):
-        type("Slip", (Model,), {"knid": lambda *_: 0})
-    plain = type("Plain", (Bank,), {"refusal": frozenset({"empty"})})
-    with pytest.raises(UserError, match="Plain has `refusal`: did you mean `refusals`"):
-        check([], plain)
-    with pytest.raises(UserError, match="Plain has `refusal`"):
-        check([], type("Heir", (plain,), {}))
-    with pytest.raises(TypeError, match="Letter has `refuses`: did you mean `refused`"):
-        type("Letter", (Model,), {"refuses": lambda *_: None})
-    type("Fine", (Model,), {"owner": 1})
-    type("Fine", (Model,), {"refund": 1, "find": 1, "_kinds": 1, "lands": 1, "land": 1})
+def test_model_may_have_members_with_names_close_to_the_interface() -> None:
+    model = type("WithHelpers", (Bank,), {"kinds": ("deposit",), "land": 1})
+    assert check([], model).verdict == Verdict.VALID
 
 
 @pytest.mark.parametrize("thing", [None, 3, type("Half", (Model,), {"initial": lambda _: 0})])

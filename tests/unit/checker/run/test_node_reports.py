@@ -16,7 +16,7 @@ from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.faults.injection import Roles
 from weaklink.harness.history.history import LONG, History, encode
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke, ok, seen
-from weaklink.harness.store.run_result import judge, wrongs
+from weaklink.harness.store.run_result import failure_signatures, judge
 
 
 def history(*ops: Op) -> History:
@@ -112,7 +112,8 @@ def test_no_model_allows_two_leaders_in_a_term(
 
 def test_a_failure_is_called_by_its_whole_message_and_by_nothing_else() -> None:
     def names(*lines: Op) -> tuple[str, ...]:
-        return wrongs({name: judge(name, result, {}) for name, result in judged(*lines).items()})
+        results = {name: judge(name, result, {}) for name, result in judged(*lines).items()}
+        return tuple(map(str, failure_signatures(results)))
 
     assert names(
         asserted("always", "rule 2, part b", False, "n2", at=9),
@@ -121,9 +122,9 @@ def test_a_failure_is_called_by_its_whole_message_and_by_nothing_else() -> None:
         asserted("always", "rule 2, part b", False, "n3", at=11),
         asserted("sometimes", "rule 3", False),
     ) == (
-        'assertions: the unreachable code "rule 1" was reached',
-        'assertions: the assertion "rule 2, part a" failed',
-        'assertions: the assertion "rule 2, part b" failed',
+        'assertions: unreachable-reached(assertion="rule 1")',
+        'assertions: assertion-failed(assertion="rule 2, part a")',
+        'assertions: assertion-failed(assertion="rule 2, part b")',
     )
 
 

@@ -19,6 +19,7 @@ from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import LEVELS, Level, implied, level
 from weaklink.checker.transactions.solver import judge, judge_all
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 
 SEARCHED = (173, 489, 567, 1430, 3479)  # of which nothing but trying orders decides
 
@@ -97,8 +98,8 @@ def test_longer_histories_have_an_order_or_a_proof(seeds: Seeds) -> None:
 class Spent:
     """A budget that has nothing left."""
 
-    def expired(self) -> str:
-        return "time limit of 1 s"
+    def expired(self) -> Finding:
+        return Code.TIME_LIMIT.finding("time limit of 1 s")
 
 
 def test_a_search_that_may_not_go_on_leaves_it_unknown() -> None:

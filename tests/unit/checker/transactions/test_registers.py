@@ -17,6 +17,7 @@ from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import Level
 from weaklink.checker.transactions.reads_from import Observed
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
+from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.history_loader import load
@@ -29,8 +30,8 @@ MS = 1_000_000
 class Spent:
     """A budget that has nothing left."""
 
-    def expired(self) -> str:
-        return "time limit of 1 s"
+    def expired(self) -> Finding:
+        return Code.TIME_LIMIT.finding("time limit of 1 s")
 
 
 def judged(

@@ -22,6 +22,7 @@ from weaklink.checker.workloads.isolation_anomalies import (
 )
 from weaklink.checker.workloads.queues import TotalQueue, UnorderedQueue
 from weaklink.checker.workloads.sets import EveryRead, LastRead
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
@@ -31,7 +32,7 @@ CASES = 150
 class Forever:
     """A budget that is never spent."""
 
-    def expired(self) -> str | None:
+    def expired(self) -> Finding | None:
         """It is not."""
         return None
 

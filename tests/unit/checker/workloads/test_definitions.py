@@ -10,6 +10,7 @@ import pytest
 from weaklink.checker.workloads import WORKLOADS
 from weaklink.harness.cli.commands.check import _checker, terms, workloads
 from weaklink.harness.contracts.checker import Result
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.store.history_loader import load
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
@@ -18,7 +19,7 @@ VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 class Forever:
     """A budget that is never spent."""
 
-    def expired(self) -> str | None:
+    def expired(self) -> Finding | None:
         """It is not."""
         return None
 

@@ -10,6 +10,7 @@ import pytest
 from tests.support.seeds import Seeds
 from weaklink.checker.workloads.kafka import Kafka
 from weaklink.harness.contracts.checker import Result
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
@@ -17,7 +18,7 @@ from weaklink.harness.history.op import Op
 class Forever:
     """A budget that is never spent."""
 
-    def expired(self) -> str | None:
+    def expired(self) -> Finding | None:
         """It is not."""
         return None
 

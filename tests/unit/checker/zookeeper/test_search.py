@@ -18,6 +18,7 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper.search import ordered
 from weaklink.checker.zookeeper.write_matching import Witness
+from weaklink.harness.contracts.findings import Code, Finding
 
 
 @pytest.mark.parametrize("tree", [False, True])
@@ -203,8 +204,8 @@ def test_znode_that_nobody_made_is_said_to_be_found() -> None:
 
 def test_time_limit_makes_it_unknown() -> None:
     class Spent:
-        def expired(self) -> str:
-            return "time limit of 1 s"
+        def expired(self) -> Finding:
+            return Code.TIME_LIMIT.finding("time limit of 1 s")
 
     writes = [wrote(0, 9, p, p, f"x{p}") for p in range(11)]
     result = ordered(Witness(merged(*writes, wrote(0, 1, 50, 99), read(2, 3, 50, None))), Spent())

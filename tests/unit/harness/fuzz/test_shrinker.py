@@ -27,7 +27,7 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
-from weaklink.harness.store.run_result import wrongs
+from weaklink.harness.store.run_result import failure_signatures
 
 FAULTS = [
     {"fault": "partition", "targets": ["one", "one-way", "majorities-ring"], "interval": "1s"},
@@ -85,7 +85,7 @@ def first_run(plan: Plan) -> tuple[Failed, shrink._Tries]:
     """A plan's run, which has to fail, and what tries other plans for the same failure."""
     seen: list[tuple[History, Mapping[str, Result]]] = []
     outcome = run_plan(plan, RunOptions(on_checked=lambda *it: seen.append(it)))
-    wrong = wrongs(outcome.results)[0]
+    wrong = failure_signatures(outcome.results)[0]
     first = shrink._failed(plan, *seen[0], outcome.figures, wrong)
     return first, shrink._Tries(wrong, first, longest=600)
 

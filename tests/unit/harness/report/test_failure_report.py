@@ -110,7 +110,7 @@ def test_logs_are_those_around_the_time_that_the_cause_names(
 def test_what_a_node_said_is_shown_with_the_logs_of_its_time(tmp_path: Path) -> None:
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1/node.log").write_text("".join(f"{i:14.6f} line {i}\n" for i in range(60)))
-    quote = Quote("a panic", 'n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
+    quote = Quote('n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
     told = written(tmp_path, {"logs": Result(Verdict.INVALID, quote.sentence, quotes=(quote,))})
     assert told.details.endswith("> 21  line 20") and told.logs[-1].text == "line 21"
 

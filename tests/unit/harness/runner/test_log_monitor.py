@@ -155,7 +155,7 @@ def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
     )
     started = datetime.now(UTC)
     assert run_plan(plan, RunOptions(started=started)).failure == (
-        'raft: logs: a node logged "role=leader"'
+        'raft: logs: forbidden-log-line(pattern="role=leader")'
     )
     run = run_plan(
         plan,

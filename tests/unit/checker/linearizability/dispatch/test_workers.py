@@ -20,6 +20,7 @@ from weaklink.checker.linearizability.dispatch.workers import Workers, share
 from weaklink.checker.linearizability.encode.encode import encode
 from weaklink.checker.linearizability.encode.operations import Encoded
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.findings import Finding
 
 LIMIT = 1 << 30
 
@@ -129,7 +130,7 @@ def test_a_model_that_the_worker_does_not_have_is_said_to_be_so(
 
 def test_no_worker_is_left_when_who_asks_is_interrupted() -> None:
     class Interrupted:
-        def expired(self) -> str | None:
+        def expired(self) -> Finding | None:
             raise KeyboardInterrupt
 
     encoded = encode(hard(), CasRegister(), None)
