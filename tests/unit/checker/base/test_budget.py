@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -17,11 +18,20 @@ from weaklink.checker.base.budget import (
     budget_after,
     compiling,
     default_budget,
+    memory_limit_reached,
 )
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cli import main
+from weaklink.harness.contracts.checker import Budget
+from weaklink.harness.contracts.findings import Code
 from weaklink.harness.runner.run import check_all
 from weaklink.harness.store.history_loader import load
+
+
+def reached(budget: Budget) -> tuple[str, dict[str, Any]]:
+    limit = budget.expired()
+    assert limit is not None
+    return limit.code, limit.details
 
 
 def test_what_is_still_being_compiled_does_not_count_as_time() -> None:
@@ -44,13 +54,14 @@ def test_only_processor_time_counts() -> None:
     time.sleep(0.1)
     assert budget.expired() is None
     _work(50 * MS)
-    assert budget.expired() == "processor time limit of 50 ms"
+    assert reached(budget) == (Code.TIME_LIMIT, {"clock": "cpu", "limit_ns": 50 * MS})
 
 
 def test_the_wall_clock_is_a_second_limit() -> None:
     times = iter([0, 719 * SECOND, 720 * SECOND])
     budget = TimeBudget(lambda: 0, 60 * SECOND, wall=lambda: next(times))
-    assert [budget.expired(), budget.expired()] == [None, "wall-clock time limit of 720 s"]
+    assert budget.expired() is None
+    assert reached(budget) == (Code.TIME_LIMIT, {"clock": "wall", "limit_ns": 720 * SECOND})
 
 
 def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFixture[str]) -> None:
@@ -76,20 +87,21 @@ def test_memory_beyond_the_limit_is_the_reason() -> None:
     times = iter(range(0, 10**12, 10**10))
     budget = TimeBudget(lambda: next(times), 10**12, lambda: next(had), 50)
     assert budget.expired() is None
-    assert budget.expired() == "memory limit of 50 B"
+    assert reached(budget) == (Code.MEMORY_LIMIT, {"limit_bytes": 50})
 
 
 def test_a_late_budget_counts_from_its_first_look_at_the_memory() -> None:
     had = iter([100, 120, 160])
     times = iter(range(0, 10**12, 10**10))
     budget = TimeBudget(lambda: next(times), 10**12, lambda: next(had), 50, late=True)
-    assert [budget.expired() for _ in range(3)] == [None, None, "memory limit of 50 B"]
+    assert [budget.expired() for _ in range(3)] == [None, None, memory_limit_reached(50)]
 
 
 def test_a_budget_of_another_process_goes_on_where_that_is() -> None:
     spent = budget_after(5 * SECOND, 1 << 62, 5 * SECOND, 1 << 30)
-    assert spent.expired() == "processor time limit of 5 s"
-    assert budget_after(0, 0, 5 * SECOND, 1 << 30).expired() == "wall-clock time limit of 170 s"
+    assert reached(spent) == (Code.TIME_LIMIT, {"clock": "cpu", "limit_ns": 5 * SECOND})
+    late = budget_after(0, 0, 5 * SECOND, 1 << 30)
+    assert reached(late) == (Code.TIME_LIMIT, {"clock": "wall", "limit_ns": 170 * SECOND})
 
 
 def test_check_gives_its_memory_limit_to_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:

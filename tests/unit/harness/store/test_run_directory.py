@@ -129,6 +129,8 @@ def test_phase_three_keeps_the_results_and_moves_latest(tmp_path: Path) -> None:
         "attempts": [],
         "headline": "",
         "quotes": [],
+        "findings": [],
+        "is_property": False,
     }
     assert (results["exit"], results["seed"], results["ops"]) == (1, 7, 1)
     assert load_run(tmp_path / "results/latest").results == results

@@ -20,7 +20,7 @@ from weaklink.checker.linearizability.dispatch.workers import Workers, share
 from weaklink.checker.linearizability.encode.encode import encode
 from weaklink.checker.linearizability.encode.operations import Encoded
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.findings import Code, Finding
 
 LIMIT = 1 << 30
 
@@ -82,7 +82,8 @@ def test_workers_stop_at_the_memory_limit_and_say_how_far_they_came() -> None:
     encoded = encode(history, CasRegister(), "key")
     found, workers = run(CasRegister(), encoded, default_budget(60 * SECOND), 128 << 20)
     assert sorted(encoded.keys[place] for place in found) == [0, 1, 2]
-    assert workers.stopped == "memory limit of 128 MB (64 MB for each of 2 processes)"
+    assert workers.stopped is not None and workers.stopped.code == Code.MEMORY_LIMIT
+    assert workers.stopped.details == {"limit_bytes": 128 << 20}
     (reached,) = workers.reached.values()
     assert reached.proved > 0 and reached.hard
 
@@ -91,7 +92,8 @@ def test_workers_stop_at_the_time_limit() -> None:
     encoded = encode(hard(), CasRegister(), None)
     found, workers = run(CasRegister(), encoded, default_budget(SECOND))
     assert found == {}
-    assert workers.stopped == "processor time limit of 1 s"
+    assert workers.stopped is not None and workers.stopped.code == Code.TIME_LIMIT
+    assert workers.stopped.details == {"clock": "cpu", "limit_ns": SECOND}
 
 
 def test_workers_do_not_count_the_time_in_which_they_do_not_run() -> None:

@@ -187,7 +187,7 @@ def test_times_in_the_sentence_of_a_lost_element_are_all_of_its_add() -> None:
         ),
         (
             "all is paid",
-            Judged(Verdict.UNKNOWN, Verdict.VALID, "nobody asked"),
+            Judged(Verdict.UNKNOWN, Verdict.VALID, "nobody asked", is_property=True),
             'No verdict from the promise "all is paid": nobody asked',
         ),
         ("nodes", Judged(Verdict.INVALID, Verdict.VALID, "n2 ended\n  panic: x"), "n2 ended"),
