@@ -247,7 +247,7 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
         if name in plan.driver_options and is_ours:
             yield f"driver_options.{name}", "only simulated programs have such a schedule"
     if plan.service_times and not driver.supports_service_times:
-        yield "costs", "only the simulator of state machines supports service times"
+        yield "service_times", "only the simulator of state machines supports service times"
     elif system:
         yield from service_time.mistakes(plan.service_times, system)
     if isinstance(system, ExternalSystem):
