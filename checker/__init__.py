@@ -14,7 +14,7 @@ REGISTRY: dict[str, str] = {
     "availability": "weaklink.checker.run.availability:Availability",
     "bounded-staleness": "weaklink.checker.bounded_staleness:BoundedStaleness",
     "convergence": "weaklink.checker.run.convergence:Convergence",
-    "faults": "weaklink.checker.run.faults:Faults",
+    "faults-applied": "weaklink.checker.run.faults:Faults",
     "revisions": "weaklink.checker.etcd.revisions:Revisions",
     "transactions": "weaklink.checker.transactions:Transactions",
     "zookeeper": "weaklink.checker.zookeeper:ZooKeeperGuarantee",

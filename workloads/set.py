@@ -79,5 +79,7 @@ def set_(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=gen.lift(next_op),
         movable=True,
         final=UntilAlike(tuple(reads), gen.retry(reads, TRIES, TRY_AGAIN)),
-        checkers={"lost": Lost(duplicates=option_parsers.flag(options, "duplicates", False))},
+        checkers={
+            "lost-writes": Lost(duplicates=option_parsers.flag(options, "duplicates", False))
+        },
     )

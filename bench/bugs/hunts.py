@@ -168,7 +168,9 @@ def trial_of(plan: Plan, seed: int, which: int, number: int) -> Trial:
     outcome = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
     trial = _judged(trial, outcome)
     if trial.accused_by == "invariants" and plan.driver_options.get("invariants") is False:
-        trial = replace(trial, accused_by="nodes")  # one ended, and so it is called for processes
+        trial = replace(
+            trial, accused_by="node-crashes"
+        )  # one ended, and so it is called for processes
     return replace(trial, cpu_s=round(time.process_time() - begun, 3))
 
 

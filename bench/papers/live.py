@@ -48,7 +48,10 @@ def _chain(lab: Lab) -> Measurement:
         how=LIVE,
         holds=len(writes) == 3
         and all(reads[place] < writes[place] < LONG for place in places)
-        and all(run.verdict(name) == "valid" for name in ("linearizable", "nodes", "faults")),
+        and all(
+            run.verdict(name) == "valid"
+            for name in ("linearizable", "node-crashes", "faults-applied")
+        ),
         note="The longest time without an ok answer around each kill (the machine's own pauses are "
         "in it). A node is taken for lost after 0.5 s, and the next chain begins when its lease "
         "(0.6 s and what clocks may differ) is over. Reads of the other nodes go on, but those "
@@ -75,7 +78,10 @@ def _slow(lab: Lab) -> Measurement:
         how=LIVE,
         holds=took["chain"][1] > took["chain"][0] + 80
         and took["Raft"][1] < took["Raft"][0] + 25
-        and all(run.verdict("nodes") == run.verdict("faults") == "valid" for run in runs.values()),
+        and all(
+            run.verdict("node-crashes") == run.verdict("faults-applied") == "valid"
+            for run in runs.values()
+        ),
         note="The plans of the row slow-replica, shortened, on real processes: the links of one "
         "replica pass proxies that hold every message back for 50 ms. Of Raft's writes those "
         "count that were asked of the other two.",
@@ -123,7 +129,9 @@ def _zookeeper(lab: Lab) -> Measurement:
         and all(one > 0.5 for one in shares.values())
         and dips["follower"] > dips["leader"]
         and stalls["follower"] < stalls["leader"] < LONG
-        and all(run.verdict(name) == "valid" for name in ("zookeeper", "nodes", "faults")),
+        and all(
+            run.verdict(name) == "valid" for name in ("zookeeper", "node-crashes", "faults-applied")
+        ),
         note=f"Five servers, ten clients, three writes in ten; {before:,.0f} operations a second "
         "before anything is lost, which is what this machine and the clients on it can do: so "
         "nothing is said here of a server's own share, which our clients make up for at the "

@@ -34,12 +34,12 @@ EVIDENCE: dict[str, tuple[str, ...]] = {
 
 
 class Faults:
-    """The checker `faults`: valid where every package of faults took hold at least once and did
-    something, else unknown: also where one is only ever healed, since the run was over before its
-    first start. `expected` are kinds that must have been asked for. Where none `must` take hold, it
-    is valid in any case, and has the figures."""
+    """The checker `faults-applied`: valid where every package of faults took hold at least once and
+    did something, else unknown: also where one is only ever healed, since the run was over before
+    its first start. `expected` are kinds that must have been asked for. Where none `must` take
+    hold, it is valid in any case, and has the figures."""
 
-    name = "faults"
+    name = "faults-applied"
 
     def __init__(self, expected: Sequence[str] = (), *, must: bool = True) -> None:
         self._expected, self._must = tuple(expected), must

@@ -1,4 +1,4 @@
-"""The checker `lost`: counts acknowledged elements of a set that are missing, or there twice."""
+"""The checker `lost-writes`: count acknowledged set elements that are missing or duplicated."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ class _Element(Struct, frozen=True):
 
 
 class Lost:
-    """The checker `lost`: Jepsen's set test, counted. Nothing is ever removed, so an element that
-    was acknowledged must be in every read that was asked for after all adds were over: of each node
-    the last such read counts, and a node that lacks an element has lost it, whatever others have.
-    Each was added once, and no read may have it more often, unless `duplicates` are allowed.
+    """The checker `lost-writes`: Jepsen's set test, counted. Nothing is ever removed, so an element
+    that was acknowledged must be in every read that was asked for after all adds were over: of each
+    node the last such read counts, and a node that lacks an element has lost it, whatever others
+    have. Each was added once, and no read may have it more often, unless `duplicates` are allowed.
 
     `data`: elements that were acknowledged, lost (missing in every last read), missing at some
     nodes only (`missing`, by node), found again though their outcome was not known (`recovered`),
@@ -41,7 +41,7 @@ class Lost:
     (`duplicated`), over all keys.
     """
 
-    name = "lost"
+    name = "lost-writes"
 
     def __init__(self, *, duplicates: bool = False) -> None:
         self._duplicates = duplicates

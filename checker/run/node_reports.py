@@ -36,7 +36,7 @@ from weaklink.harness.history.op import ASSERTION, LOGGED, NO_TERM, Op
 
 T = TypeVar("T")
 
-ROLES, LOGS, ASSERTIONS = "roles", "logs", "assertions"  # the checkers' names
+ROLES, LOGS, ASSERTIONS = "single-leader", "logs", "assertions"  # the checkers' names
 NOTHING = {  # why one of them had nothing to judge
     ROLES: "no node said that it leads a term",
     LOGS: "no line is forbidden: say which with `logs: {forbid: [...]}`",

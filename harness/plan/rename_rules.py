@@ -41,10 +41,12 @@ class Rule(Struct, frozen=True, kw_only=True):
         only: The current names of the components that the rule applies to. If empty, it applies to
             all built-in components and to user-defined faults, which share the schedule options.
         systems: If not empty, the rule applies only in plans for these systems.
+        workloads: If not empty, the rule applies only in plans with these workloads.
     """
 
     only: Collection[str] = ()
     systems: Collection[str] = ()
+    workloads: Collection[str] = ()
 
 
 class RenamedKey(Rule, frozen=True):
@@ -129,7 +131,9 @@ class Renamer:
         for scope in Scope:
             rules = [rule for rule in self._rules if rule.scope is scope]
             system = _name_of(self._root.child("system"), Scope.SYSTEM)
+            workload = _name_of(self._root.child("workload"), Scope.WORKLOAD)
             rules = [rule for rule in rules if not rule.systems or system in rule.systems]
+            rules = [rule for rule in rules if not rule.workloads or workload in rule.workloads]
             for rule in rules:
                 if isinstance(rule, RenamedComponent):
                     self._rename_component(rule)

@@ -20,6 +20,12 @@ def _integer_to_bool(value: object) -> object:
     return bool(value) if type(value) is int and value >= 0 else value
 
 
+RENAMED_CHECKERS = {
+    "lost": "lost-writes",
+    "nodes": "node-crashes",
+    "roles": "single-leader",
+    "faults": "faults-applied",
+}
 _LOG_KEYS = {"never": "forbid", "except": "allow", "known": "builtin_patterns"}
 
 _TOP_LEVEL: tuple[RenameRule, ...] = (
@@ -40,6 +46,12 @@ _TOP_LEVEL: tuple[RenameRule, ...] = (
         for logs in ("logs", "logs.services.*")
         for old, new in _LOG_KEYS.items()
     ),
+    # A user-defined workload may have a checker of its own that is called `lost`.
+    *(
+        RenamedKey(Scope.PLAN, f"expect.{old}", new, workloads=("set",) if old == "lost" else ())
+        for old, new in RENAMED_CHECKERS.items()
+    ),
+    RenamedValue(Scope.PLAN, "checkers.**", "faults", RENAMED_CHECKERS["faults"]),
     *(RenamedKey(Scope.SERVICE, f"logs.{old}", new) for old, new in _LOG_KEYS.items()),
 )
 

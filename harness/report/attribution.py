@@ -105,12 +105,12 @@ def for_verdict(
     ):
         return Blame(HARNESS, "Two of Weaklink's own checks disagree. Please report it.")
     kinds = {event.f for event in events(history) if event.state == "installed"}
-    if name == "nodes" and _lacked_resources(judged) and "fill-disk" not in kinds:
+    if name == "node-crashes" and _lacked_resources(judged) and "fill-disk" not in kinds:
         return Blame(MACHINE, "A node lacked something that no fault had taken away.")
     if name in OF_THE_END and NoteCode.CONTROLLER_STALLED in note_codes:
         return Blame(MACHINE, "This check depends on timing, and the machine stalled in the run.")
     odd = [note for note in one_sided(history) if note.code != NoteCode.NODE_ALWAYS_FAILED]
-    if odd and name not in (INVARIANTS, "nodes") and not kinds:
+    if odd and name not in (INVARIANTS, "node-crashes") and not kinds:
         return Blame(PLAN, f"Clients may be asking the wrong way, even without faults: {odd[0]}")
     why = _against_system(name, judged, anomaly)
     if harsh := sorted({_HARSH[f] for f in kinds if f in _HARSH}):
@@ -122,7 +122,7 @@ def _for_unknown(name: str, judged: Judged) -> Blame:
     if judged.has_code(Code.CHECKER_CRASHED):
         return Blame(HARNESS, "A checker crashed. Please report it, unless it is your own.")
     peers_down = any(finding.details.get("peers_down") for finding in judged.findings)
-    if _lacked_resources(judged) or (name == "nodes" and not peers_down):
+    if _lacked_resources(judged) or (name == "node-crashes" and not peers_down):
         return Blame(MACHINE, "Something outside the system disturbed the run. Run it again.")
     if judged.has_code(Code.TIME_LIMIT, Code.MEMORY_LIMIT):
         return Blame(
@@ -130,7 +130,7 @@ def _for_unknown(name: str, judged: Judged) -> Blame:
             "The check ran out of time or memory. Give `weaklink check` a longer `--time-limit`, "
             "or use fewer clients for each key.",
         )
-    if name == "faults":
+    if name == "faults-applied":
         return Blame(PLAN, "A fault had no effect, so the run did not test what the plan says.")
     if name == "convergence":
         return Blame(PLAN, "The nodes may only need more time at the end: raise `recovery`.")
@@ -140,7 +140,7 @@ def _for_unknown(name: str, judged: Judged) -> Blame:
 def _against_system(name: str, judged: Judged, anomaly: Anomaly | None) -> str:
     if name == INVARIANTS:
         return "This was seen inside the nodes, so it does not depend on what clients saw."
-    if name == "nodes":
+    if name == "node-crashes":
         return "A node failed by itself. No fault accounts for it."
     if name == "availability":
         return "Clients were not served when the plan says that they must be."
@@ -171,18 +171,20 @@ def ruled_out(
         yield from ["A fault: none was injected."] if judged else []
     elif anomaly is not None and anomaly.verified and anomaly.window[1] < begun[0].asked:
         yield "A fault: none had begun yet."
-    elif verdicts.get("faults") == Verdict.VALID and all(e.state == "installed" for e in begun):
+    elif verdicts.get("faults-applied") == Verdict.VALID and all(
+        e.state == "installed" for e in begun
+    ):
         yield f"Faults that did not happen: all were confirmed ({several(len(begun), 'fault')})."
     if anomaly is not None and history.timed and history.in_order:
         yield "Clients' clocks: one clock timed all operations, and no fault moves that clock."
     if anomaly is not None and anomaly.verified:
         yield "A mistake of the search: checked again on their own, these operations still fail."
-    if verdicts.get("nodes") == Verdict.VALID:
+    if verdicts.get("node-crashes") == Verdict.VALID:
         yield "A crash: no node ended by itself."
     is_sound = not any(one.has_code(Code.CHECKER_CRASHED) for one in judged.values())
     is_sound = (
         is_sound
-        and verdicts.get("nodes") != Verdict.UNKNOWN
+        and verdicts.get("node-crashes") != Verdict.UNKNOWN
         and Verdict.INVALID in verdicts.values()
     )
     doubts = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
@@ -194,7 +196,7 @@ def ruled_out(
     held = [
         n
         for n, v in verdicts.items()
-        if v == Verdict.VALID and n not in ("faults", "nodes", "stats")
+        if v == Verdict.VALID and n not in ("faults-applied", "node-crashes", "stats")
     ]
     if held:
         until = " until the run was stopped" if verdicts.get(INVARIANTS) == Verdict.INVALID else ""

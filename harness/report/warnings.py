@@ -20,7 +20,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import Judged
 
 INVARIANTS = "invariants"
-SAID = ("roles", "logs", "assertions")  # the checkers of what nodes say
+SAID = ("single-leader", "logs", "assertions")  # the checkers of what nodes say
 ENOUGH = 10  # operations of a kind, that all of them have come out alike
 BRIEF = SECOND // 2  # a time in which nobody misses anything
 

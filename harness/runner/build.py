@@ -853,7 +853,7 @@ def _checkers(
             judge = _own(f"promise {promise.sentence!r}", function) if to_run else None
             checkers[promise.sentence] = Judged(promise.sentence, judge)
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
-    checkers["faults"] = Faults(kinds, must=plan.thresholds.all_faults_applied)
+    checkers["faults-applied"] = Faults(kinds, must=plan.thresholds.all_faults_applied)
     # Where nobody is told whose disk was lost, most may have lost theirs: then it is right to stop.
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
     recovery = None if may_stop else plan.recovery_time

@@ -275,7 +275,7 @@ def of_a_part(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
     from weaklink.checker.run.faults import Faults
 
     fitting = {name: checker for name, checker in checkers.items() if name not in OF_THE_END}
-    return fitting | {"faults": Faults()}
+    return fitting | {"faults-applied": Faults()}
 
 
 def check_all(
@@ -315,11 +315,11 @@ def _seen_by_driver(ending: Ending, driver: DriverCapabilities) -> dict[str, Res
         return {"invariants": Result(Verdict.VALID, data=checked)}
     errors = ending.node_failures or ending.infrastructure_errors
     if not errors:
-        return {"nodes": Result(Verdict.VALID)}
+        return {"node-crashes": Result(Verdict.VALID)}
     verdict = Verdict.INVALID if ending.node_failures else Verdict.UNKNOWN
     distinct = {error.message: error for error in reversed(errors)}
     findings = tuple(error_finding(error) for error in errors if distinct[error.message] is error)
-    return {"nodes": Result(verdict, summarize_errors(errors), findings=findings)}
+    return {"node-crashes": Result(verdict, summarize_errors(errors), findings=findings)}
 
 
 def _outcome(

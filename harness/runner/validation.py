@@ -343,7 +343,15 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
         if name not in REGISTRY and not is_own(name):
             yield f"checkers.{i}", f"unknown checker {name!r}: {nearest(name, set(REGISTRY))}"
     own = load.checkers if load else plan.expect  # of a workload that is wrong nobody knows them
-    running = {"faults", "stats", "availability", "invariants", "nodes", *NOTHING, *own}
+    running = {
+        "faults-applied",
+        "stats",
+        "availability",
+        "invariants",
+        "node-crashes",
+        *NOTHING,
+        *own,
+    }
     running |= {short_name(name) for name in plan.checkers}
     running |= plan.property_names
     running |= {"convergence"} if system is None or system.reports_state else set()
@@ -353,5 +361,5 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
             yield field, f"no such check is made here; `checkers: [{name}]` adds it"
         elif name not in running:
             yield field, f"unknown checker {name!r}: {nearest(name, running)}"
-        if name == "faults" and verdict != Verdict.VALID:
+        if name == "faults-applied" and verdict != Verdict.VALID:
             yield field, "whether the faults happened cannot be overridden"

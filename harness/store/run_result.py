@@ -24,7 +24,7 @@ from weaklink.harness.store.signature import MAX_SCANNED, Signature, normalize_s
 if TYPE_CHECKING:
     from weaklink.harness.plan.schema import Plan
 
-FIXED = frozenset({"faults"})  # checkers whose expectation no plan can change
+FIXED = frozenset({"faults-applied"})  # checkers whose expectation no plan can change
 OF_THE_END = frozenset({"convergence", "availability"})  # checkers of runs that went on to theirs
 
 _LONGEST = 160  # characters of a headline
@@ -151,10 +151,10 @@ def unfinished(error: ErrorInfo) -> str:
 def finding(name: str, judged: Judged) -> str:
     """What one checker found, in one short sentence.
 
-    >>> finding("nodes", Judged(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ..."))
+    >>> finding("node-crashes", Judged(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ..."))
     'n2 ended with code 1'
-    >>> finding("lost", Judged(Verdict.UNKNOWN, Verdict.VALID, "nothing was added"))
-    'no verdict from the check "lost": nothing was added'
+    >>> finding("lost-writes", Judged(Verdict.UNKNOWN, Verdict.VALID, "nothing was added"))
+    'no verdict from the check "lost-writes": nothing was added'
     """
     check = describe_check(name, is_property=judged.is_property)
     if judged.verdict == Verdict.VALID:

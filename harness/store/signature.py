@@ -32,8 +32,8 @@ class Signature(Struct, frozen=True):
         """Create the signature of a finding.
 
         >>> finding = Finding("fault-not-applied", "kill failed", {"fault": "kill"})
-        >>> print(Signature.from_finding("faults", Verdict.UNKNOWN, finding))
-        faults: unknown: fault-not-applied(fault="kill")
+        >>> print(Signature.from_finding("faults-applied", Verdict.UNKNOWN, finding))
+        faults-applied: unknown: fault-not-applied(fault="kill")
         """
         return cls(check, verdict, finding.code, tuple(sorted(finding.identity.items())))
 

@@ -12,4 +12,4 @@ nemesis:
 time_limit: 20s
 concurrency: 10
 rate: 100
-expect: {nodes: invalid}
+expect: {node-crashes: invalid}

@@ -14,5 +14,5 @@ time_limit: 7s
 concurrency: 6
 rate: 100
 recovery_time: 10s
-expect: {lost: invalid}
+expect: {lost-writes: invalid}
 thresholds: {min_ok_ops_during_faults: 0}     # all nodes are down

@@ -13,5 +13,5 @@ time_limit: 5s
 concurrency: 6
 rate: 100
 recovery_time: 5s
-expect: {lost: invalid, availability: invalid}  # the stream itself is gone, too
+expect: {lost-writes: invalid, availability: invalid}  # the stream itself is gone, too
 thresholds: {min_ok_ops_during_faults: 0}    # while all are down nobody answers

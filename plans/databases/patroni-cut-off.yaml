@@ -14,4 +14,4 @@ time_limit: 34s
 concurrency: 6
 rate: 50
 recovery_time: 12s
-expect: {lost: invalid}
+expect: {lost-writes: invalid}

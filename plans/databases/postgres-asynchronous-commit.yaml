@@ -14,5 +14,5 @@ time_limit: 14s
 concurrency: 6
 rate: 200
 recovery_time: 1s
-expect: {lost: invalid}
+expect: {lost-writes: invalid}
 thresholds: {min_ok_ops_during_faults: 0}     # its only node is down

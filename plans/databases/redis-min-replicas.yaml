@@ -13,4 +13,4 @@ time_limit: 14s
 concurrency: 6
 rate: 100
 recovery_time: 15s
-expect: {lost: invalid}
+expect: {lost-writes: invalid}

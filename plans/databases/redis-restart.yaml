@@ -14,4 +14,4 @@ time_limit: 22s
 concurrency: 6
 rate: 100
 recovery_time: 15s
-expect: {lost: invalid}
+expect: {lost-writes: invalid}

@@ -392,7 +392,7 @@ def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
     last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]
     message = clean(": ".join([gist(error.message), *last_log_line]))
     finding = replace(error_finding(error), message=message)
-    results = {"nodes": judge("nodes", Result.unknown(finding), {})}
+    results = {"node-crashes": judge("node-crashes", Result.unknown(finding), {})}
     return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
 
 

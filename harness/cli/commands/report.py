@@ -127,7 +127,7 @@ def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
     before = run.results.get("results", {})
     verdicts = {name: one["verdict"] for name, one in before.items()}
     is_broken = verdicts.get("invariants") == Verdict.INVALID  # which ended the run
-    if run.results.get("stopped") or is_broken or verdicts.get("nodes") == Verdict.UNKNOWN:
+    if run.results.get("stopped") or is_broken or verdicts.get("node-crashes") == Verdict.UNKNOWN:
         checkers = of_a_part(checkers)
     checkers = {  # older runs do not mark epochs that are no terms
         name: checker

@@ -44,7 +44,15 @@ MAX_INLINE = 1_500_000  # bytes of one SVG; a bigger one is linked
 MAX_FAULTS = 300
 MAX_GAPS = 4  # kinds of operation, in a fault's row
 # Checkers that judge the run itself; the headline is about the others, unless these go wrong.
-HOUSEKEEPING = ("stats", "availability", "faults", "invariants", "nodes", "convergence", *SAID)
+HOUSEKEEPING = (
+    "stats",
+    "availability",
+    "faults-applied",
+    "invariants",
+    "node-crashes",
+    "convergence",
+    *SAID,
+)
 _SAY = {
     ("linearizable", Verdict.VALID): "linearizable",
     ("linearizable", Verdict.INVALID): "not linearizable",

@@ -105,7 +105,7 @@ def test_plan_in_code_has_classes_where_a_file_has_names(weaklink: Run) -> None:
     outcome = weaklink({**plan, "workload": {"name": register, "share": 0.3}}, "seed=5")
     assert outcome.seed == 5 and outcome.plan == "Toy-register"
     assert outcome.results["Answered"].verdict == "valid"
-    happened = outcome.results["faults"].data["fault all_at_once"]
+    happened = outcome.results["faults-applied"].data["fault all_at_once"]
     assert happened["installed"] > 1 and happened["killed"] > 1 and happened["stopped"] > 1
     assert outcome.command.startswith("pytest tests/integration/api/test_api.py::test_plan_in_code")
 

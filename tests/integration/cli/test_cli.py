@@ -238,7 +238,7 @@ NAMES = {
         "non-atomic-watch, watch-lowest\n"
     ),
     "workload: {name: counter, bug: no-fencing-token}": "is no bug of this workload: one of count",
-    "expect: {faults: invalid}": "expect.faults: whether the faults happened cannot be overridden",
+    "expect: {faults-applied: invalid}": "expect.faults-applied: whether",
 }
 
 

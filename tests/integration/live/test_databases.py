@@ -106,7 +106,7 @@ def test_example_of_the_docs_is_killed_paused_and_found_linearizable(
     assert {name: one.verdict for name, one in came.results.items()} == dict.fromkeys(
         came.results, "valid"
     )
-    assert came.exit == 0 and came.results["faults"].data["kill"]["installed"] >= 1
+    assert came.exit == 0 and came.results["faults-applied"].data["kill"]["installed"] >= 1
     assert came.figures["node_peak_mb"] > 1
     assert "tiny:" in (came.folder / "n1" / "node.log").read_text()
     assert not processes(token)
@@ -131,7 +131,7 @@ def test_database_whose_port_others_take_as_it_starts_again_is_not_blamed(
     plan = changed(tiny, driver_options={"base_port": ports[0]})
     with ExitStack() as others:
         came = run_plan(plan, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
-    nodes = came.results["nodes"]
+    nodes = came.results["node-crashes"]
     assert (came.exit, nodes.verdict) == (EXIT_UNKNOWN, "unknown")
     assert nodes.cause.startswith(
         f"port {ports[0]} was taken by user {os.getuid()} while n1 was down: node n1 ended"

@@ -119,7 +119,7 @@ def test_partition_of_nodes_that_never_talk_is_no_fault_of_theirs_and_said(tmp_p
         outcome = run(tmp_path, path, workload=workload, nodes=3, nemesis=(CUT,))
         assert not wrong(outcome)
         assert any(note.code == NoteCode.LINKS_UNUSED for note in outcome.notes) is is_idle
-        figures = outcome.results["faults"].data["partition"]
+        figures = outcome.results["faults-applied"].data["partition"]
         assert ("unused" in figures, "dropped" in figures) == (is_idle, not is_idle)
 
 

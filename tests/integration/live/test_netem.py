@@ -140,7 +140,7 @@ def test_links_of_a_real_database_are_delayed(tmp_path: Path, token: str) -> Non
     )
     came = observed(plan, tmp_path)
     assert came.results["linearizable"].verdict == "valid", came.results["linearizable"]
-    assert came.results["faults"].data["packet"]["delayed"] > 0
+    assert came.results["faults-applied"].data["packet"]["delayed"] > 0
 
 
 @pytest.fixture

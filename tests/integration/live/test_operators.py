@@ -38,7 +38,7 @@ def test_rolling_restart_loses_nothing(tmp_path: Path) -> None:
     fault = {"fault": "restart", "targets": "all", "at": "1s", "node_interval": "200ms"}
     came = run(tmp_path, fault)
     assert came.exit == 0
-    restarts = came.results["faults"].data["restart"]
+    restarts = came.results["faults-applied"].data["restart"]
     assert restarts["terminated"] == restarts["installed"] > 0
 
 
@@ -59,8 +59,8 @@ def test_upgrade_that_changes_nothing_is_none(tmp_path: Path) -> None:
     plan = replace(load_plan(PLAN), nemesis=(Named(fault.pop("fault"), fault),))
     plan = replace(plan, time_limit=SECOND)
     came = run_plan(plan, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
-    assert came.results["faults"].verdict == "unknown"
-    assert "n2 would be started as before" in str(came.results["faults"].cause)
+    assert came.results["faults-applied"].verdict == "unknown"
+    assert "n2 would be started as before" in str(came.results["faults-applied"].cause)
 
 
 def test_cluster_that_begins_anew_from_a_backup_loses_only_what_came_after_it(
@@ -74,15 +74,15 @@ def test_cluster_that_begins_anew_from_a_backup_loses_only_what_came_after_it(
         restore=["cp", "{backup}", log],
     )
     assert came.exit == 0
-    assert came.results["faults"].data["restore"]["restored"] == 3
+    assert came.results["faults-applied"].data["restore"]["restored"] == 3
 
 
 def test_command_that_fails_while_clients_go_on_is_told(tmp_path: Path) -> None:
     script = "echo {n1}: no such table; exit 3"
     fault = {"fault": "exec", "command": ["sh", "-c", script], "at": "1s"}
     came = run(tmp_path, fault)
-    assert came.results["nodes"].verdict == "invalid"
-    assert "ended with code 3" in str(came.results["nodes"].cause)
+    assert came.results["node-crashes"].verdict == "invalid"
+    assert "ended with code 3" in str(came.results["node-crashes"].cause)
     assert came.results["linearizable"].verdict == "valid"
 
 
@@ -92,7 +92,7 @@ def test_commands_of_operators_have_the_users_pythonpath(
     monkeypatch.setenv("PYTHONPATH", "theirs")
     command = ["sh", "-c", 'echo "<$PYTHONPATH>"; exit 3']
     came = run(tmp_path, {"fault": "exec", "command": command, "at": "100ms"})
-    assert "<theirs>" in str(came.results["nodes"].cause)
+    assert "<theirs>" in str(came.results["node-crashes"].cause)
 
 
 @pytest.mark.real
@@ -102,7 +102,7 @@ def test_all_members_of_etcd_are_replaced_while_clients_go_on(tmp_path: Path) ->
     plan = load_plan(ROOT / "plans/databases/etcd-faults.yaml")
     came = observed(replace(plan, nemesis=(fault,)), tmp_path)
     assert came.exit == 0
-    assert came.results["faults"].data["replace"]["wiped"] == 3
+    assert came.results["faults-applied"].data["replace"]["wiped"] == 3
 
 
 @pytest.mark.real

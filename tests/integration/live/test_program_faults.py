@@ -37,8 +37,8 @@ def mounts(folder: Path) -> list[str]:
 def test_redis_says_itself_how_far_its_clock_was_moved(tmp_path: Path, token: str) -> None:
     settings = (BUMP, "time_limit=2s", "recovery_time=0s", "expect={}", "thresholds.min_ok_ops=1")
     came = run("redis-synced", tmp_path, *settings)
-    assert came.results["faults"].verdict == "valid", came.results["faults"]
-    told = came.results["faults"].data["clock bump-clock"]
+    assert came.results["faults-applied"].verdict == "valid", came.results["faults-applied"]
+    told = came.results["faults-applied"].data["clock bump-clock"]
     assert told["moved_ms"] == told["off_ms"] == 30_000, told
     assert came.results["linearizable"].verdict == "valid"
     assert came.folder and not list(came.folder.glob("*/data")), (
@@ -82,7 +82,7 @@ def test_database_outlives_a_slow_and_a_full_disk(system: str, tmp_path: Path, t
     nodes = "nodes=1" if system == "redis" else "nodes=3"  # Sentinel would elect another
     came = run("redis-synced", tmp_path, *settings, nodes)
     assert not {n: one for n, one in came.results.items() if one.exit}
-    told = came.results["faults"].data
+    told = came.results["faults-applied"].data
     assert told["disk slow-disk"]["slowed"] > 0 and told["disk fill-disk"]["refused"] > 0
     assert not mounts(tmp_path) and not left_after(token, 5)
 
@@ -99,7 +99,7 @@ def test_a_wiped_node_has_nothing_left_on_a_disk_that_can_be_broken(
     settings = (f"nemesis=[{', '.join(faults)}]", "time_limit=4s", "expect.linearizable=invalid")
     came = run("redis-synced", tmp_path, *settings)
     assert came.results["linearizable"].verdict == "invalid"
-    assert came.results["faults"].data["kill"]["files"] > 0
+    assert came.results["faults-applied"].data["kill"]["files"] > 0
     assert not left_after(token, 5)
 
 

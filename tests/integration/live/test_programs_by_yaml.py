@@ -41,7 +41,7 @@ def test_a_store_that_is_right_is_not_accused(
     monkeypatch.chdir(ROOT)
     came = observed(load_plan(PLAN), tmp_path)
     assert came.results["linearizable"].verdict == "valid"
-    assert came.results["faults"].verdict == "valid"  # links were cut without root
+    assert came.results["faults-applied"].verdict == "valid"  # links were cut without root
 
 
 @pytest.mark.needs("networks of programs and databases")

@@ -64,8 +64,8 @@ def test_leader_is_killed_and_paused_on_this_machine(
     of = plan(system, REGISTER, KILL, PAUSE, system_options=options, thresholds=lax, **longer)
     came = observed(of, tmp_path)
     assert verdicts(came) == dict.fromkeys(came.results, "valid"), came.results
-    assert came.results["faults"].data["kill"]["installed"] >= 1
-    assert came.results["faults"].data["pause"]["installed"] >= 1
+    assert came.results["faults-applied"].data["kill"]["installed"] >= 1
+    assert came.results["faults-applied"].data["pause"]["installed"] >= 1
     assert not processes(token)
 
 
@@ -80,7 +80,7 @@ def test_member_of_etcd_that_is_cut_off_serves_old_serializable_reads(
     of = plan("etcd", load, CUT, time_limit=8 * SECOND, **fields)
     came = observed(of, tmp_path)
     assert came.results["linearizable"].verdict == "invalid"
-    assert came.results["faults"].data["partition"]["dropped"] > 0
+    assert came.results["faults-applied"].data["partition"]["dropped"] > 0
     assert came.results["convergence"].verdict == "valid"
     assert not processes(token)
 
@@ -156,7 +156,7 @@ def test_quorum_queue_of_rabbitmq_keeps_all_while_a_node_is_cut_off(
     )  # brokers restart
     came = observed(of, tmp_path)
     assert came.results["total-queue"].verdict == "valid", came.results["total-queue"].cause
-    assert came.results["faults"].data["partition"]["dropped"] > 0
+    assert came.results["faults-applied"].data["partition"]["dropped"] > 0
     assert not processes(token)
 
 
@@ -186,7 +186,7 @@ def test_snapshot_isolation_survives_a_kill_of_all_nodes(
     )  # nobody answers while all are down
     came = observed(plan(system, load, kill, system_options=options, thresholds=lax), tmp_path)
     assert verdicts(came) == dict.fromkeys(came.results, "valid"), came.results
-    assert came.results["faults"].data["kill"]["installed"] == 1
+    assert came.results["faults-applied"].data["kill"]["installed"] == 1
     assert not processes(token)
 
 

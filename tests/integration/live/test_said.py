@@ -33,7 +33,7 @@ def talkers(mood: str) -> dict[str, Any]:
             "logs": {"forbid": ["data inconsistency"]},
             "timeout": "20s",
         },
-        "nodes": 2,
+        "node-crashes": 2,
         "workload": {"operations": {"ask": {"get": "/"}}},
         "nemesis": [
             {"fault": "kill", "targets": "n2", "at": at, "duration": "100ms"} for at in (2, 4)
@@ -69,7 +69,7 @@ def test_a_second_leader_counts_unless_it_is_one_for_a_single_answer(
 ) -> None:
     plan = load_plan(talkers(mood), ["driver=sim"])
     run = run_plan(plan)  # and keeps no folder
-    verdicts = [run.results[name].verdict for name in ("roles", "logs", "assertions")]
+    verdicts = [run.results[name].verdict for name in ("single-leader", "logs", "assertions")]
     assert verdicts == [verdict, "valid", "valid"]
     assert not any("assertions-" in note.message for note in run.notes)
     assert run.reached == {
@@ -87,7 +87,13 @@ def test_a_program_for_maelstrom_is_heard_too(tmp_path: Path) -> None:
     program.write_text(f'#!/bin/sh\n{python} -c "{asserts}" >&2\nexec {python} {examples}/echo.py')
     program.chmod(0o755)
     system = {"name": "maelstrom", "bin": str(program)}
-    plan = {"system": system, "workload": "echo", "driver": "live", "nodes": 1, "time_limit": "1s"}
+    plan = {
+        "system": system,
+        "workload": "echo",
+        "driver": "live",
+        "node-crashes": 1,
+        "time_limit": "1s",
+    }
     run = weaklink.run(plan, "rate=50", results=tmp_path)
     assert run.results["assertions"].cause == (
         'the unreachable code "here" was reached on n0 while the nodes started'

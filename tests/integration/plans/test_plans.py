@@ -81,5 +81,5 @@ def test_fault_that_would_begin_after_the_end_makes_the_run_unknown(
     plan = load_plan(ROOT / "plans/craq/craq-kill-tail.yaml", ["time_limit=5s"])
     late = Named("kill", {"targets": "tail", **schedule})
     outcome = run_plan(replace(plan, nemesis=(late,)), RunOptions(started=STARTED))
-    assert outcome.results["faults"].cause == "no kill was ever asked for"
+    assert outcome.results["faults-applied"].cause == "no kill was ever asked for"
     assert outcome.exit == 2

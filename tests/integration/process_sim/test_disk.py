@@ -146,7 +146,7 @@ def test_store_loses_acknowledged_writes_only_if_it_does_not_sync_them(
     cut = "{fault: lose-unsynced, targets: [leader], at: 1s, duration: 200ms, every: 9s}"
     assert ran(tmp_path, monkeypatch, "unsynced", cut)["linearizable"].verdict == "invalid"
     results = ran(tmp_path, monkeypatch, "", cut)
-    assert results["linearizable"].verdict == results["faults"].verdict == "valid"
+    assert results["linearizable"].verdict == results["faults-applied"].verdict == "valid"
 
 
 @needs_cc
@@ -162,8 +162,8 @@ def test_faults_of_simulated_programs_are_proved(
         "at: 1s, duration: 500ms, every: 9s}",
     )
     results = ran(tmp_path, monkeypatch, "", *faults)
-    told = results["faults"].data
-    assert results["faults"].verdict == "valid", results["faults"]
+    told = results["faults-applied"].data
+    assert results["faults-applied"].verdict == "valid", results["faults-applied"]
     assert told["clock bump-clock"]["moved_ms"] == told["clock bump-clock"]["off_ms"] == 30_000
     assert told["restart"]["terminated"] > 0 and told["upgrade"]["terminated"] > 0
     assert told["disk slow-disk"]["slowed"] > 0 and told["disk fill-disk"]["refused"] > 0

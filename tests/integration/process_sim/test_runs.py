@@ -96,7 +96,7 @@ def test_a_node_that_ends_by_itself_fails_the_run_and_a_campaign_keeps_its_log()
         Retention.FAILURES,
     )
     assert came.exit == 1
-    assert "n1 ended by itself (exit code 3)" in str(came.results["nodes"].cause)
+    assert "n1 ended by itself (exit code 3)" in str(came.results["node-crashes"].cause)
     assert log(came) == "bye"
 
 
@@ -114,8 +114,8 @@ def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> Non
         {"fault": "exec", "command": [sys.executable, "-c", asks], "at": "1900ms"},
     ]
     came = run(store(system=COPIES, nemesis=faults, driver_options={"date": "2031-05-06"}, rate=4))
-    assert came.results["faults"].data["restore"]["restored"] == 1
-    assert "ended with code 1: 2031-05-06" in str(came.results["nodes"].cause)
+    assert came.results["faults-applied"].data["restore"]["restored"] == 1
+    assert "ended with code 1: 2031-05-06" in str(came.results["node-crashes"].cause)
     assert came.results["linearizable"].verdict != "invalid"
 
 
@@ -147,7 +147,7 @@ def test_drawn_faults_last_long_enough_for_a_program_to_start_and_to_time_out() 
 def test_a_link_that_loses_everything_is_as_good_as_cut() -> None:
     fault = {"fault": "packet", "targets": "n1", "loss": 1.0, "at": "500ms", "duration": "1s"}
     came = run(store(nemesis=fault))
-    assert came.exit == 0 and came.results["faults"].data["packet"]["lost"]
+    assert came.exit == 0 and came.results["faults-applied"].data["packet"]["lost"]
 
 
 def test_what_is_written_outside_its_data_is_kept_apart_and_named(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ def test_the_registry_has_the_checkers_that_need_no_model() -> None:
         "availability",
         "bounded-staleness",
         "convergence",
-        "faults",
+        "faults-applied",
         "revisions",
         "stats",
         "transactions",

@@ -1,4 +1,4 @@
-"""The checker `faults`: whether each fault took hold."""
+"""The checker `faults-applied`: whether each fault took hold."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker `lost`: elements that were acknowledged and are not there at the end."""
+"""The checker `lost-writes`: elements that were acknowledged and are not there at the end."""
 
 from __future__ import annotations
 

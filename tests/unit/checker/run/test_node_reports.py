@@ -47,7 +47,7 @@ def asserted(kind: str, message: str, holds: bool | None, node: str = "n1", at: 
 
 def test_two_leaders_of_a_term_are_an_error_even_one_after_the_other() -> None:
     lines = role("n1", "leader", 3), role("n1", "follower", 3), role("n3", "leader", 3)
-    result = judged(*lines)["roles"]
+    result = judged(*lines)["single-leader"]
     assert (result.verdict, result.cause) == ("invalid", "n1 and n3 both led term 3 at 3 s")
     assert result.headline == "n1 and n3 both led term 3"
 
@@ -90,8 +90,8 @@ def test_terms_begin_again_only_where_data_was_taken_away(
     f: str, proof: dict[str, int], verdict: str
 ) -> None:
     lines = [role("n1", "leader", 2), fault(f), fault(f, **proof), role("n2", "leader", 2)]
-    assert judged(*lines)["roles"].verdict == verdict
-    assert judged(*lines, role("n3", "leader", 2))["roles"].verdict == "invalid"
+    assert judged(*lines)["single-leader"].verdict == verdict
+    assert judged(*lines, role("n3", "leader", 2))["single-leader"].verdict == "invalid"
 
 
 @pytest.mark.parametrize(

@@ -100,7 +100,7 @@ def test_logs_are_those_around_the_time_that_the_cause_names(
         lines = (f"{i * step:14.6f} line {i}\n" for i in range(int(60 / step)))
         (tmp_path / node / "node.log").write_text("".join(lines))
     told = written(
-        tmp_path, {"nodes": Result(Verdict.INVALID, "n2 ended at 21.5 s")}, builder.history()
+        tmp_path, {"node-crashes": Result(Verdict.INVALID, "n2 ended at 21.5 s")}, builder.history()
     )
     assert {line.text for line in told.logs if line.node == "n2"} >= {"line 2"}
     chatter = [line.time for line in told.logs if line.node == "n1"]
@@ -158,31 +158,36 @@ def ended_in(code: ErrorCode, **fields: Any) -> dict[str, ErrorInfo]:
 @pytest.mark.parametrize(
     ("name", "result", "more", "who"),
     [
-        ("lost", invalid(Code.ELEMENT_LOST), {}, "system"),
-        ("lost", invalid(Code.ELEMENT_LOST), {"notes": [UNCONFIRMED]}, "harness"),
+        ("lost-writes", invalid(Code.ELEMENT_LOST), {}, "system"),
+        ("lost-writes", invalid(Code.ELEMENT_LOST), {"notes": [UNCONFIRMED]}, "harness"),
         ("no job is lost", invalid(Code.PROPERTY_ITEMS_MISSING), {}, "system"),
-        ("nodes", invalid(ErrorCode.NODE_CRASHED, log_tail="panic"), {}, "system"),
+        ("node-crashes", invalid(ErrorCode.NODE_CRASHED, log_tail="panic"), {}, "system"),
         (
-            "nodes",
+            "node-crashes",
             invalid(ErrorCode.NODE_CRASHED, log_tail="No space left on device"),
             {},
             "machine",
         ),
-        ("nodes", unknown(ErrorCode.NODE_START_FAILED, peers_down=True), {}, "plan"),
-        ("nodes", unknown(ErrorCode.COMMAND_FAILED), {}, "machine"),
+        ("node-crashes", unknown(ErrorCode.NODE_START_FAILED, peers_down=True), {}, "plan"),
+        ("node-crashes", unknown(ErrorCode.COMMAND_FAILED), {}, "machine"),
         ("availability", invalid(Code.OUTAGE_TOO_LONG), {}, "system"),
         ("availability", invalid(Code.OUTAGE_TOO_LONG), {"notes": [STALLED]}, "machine"),
-        ("lost", PASSED, {"expect": {"lost": Verdict.INVALID}}, "plan"),
-        ("faults", unknown(Code.FAULT_WITHOUT_EFFECT), {}, "plan"),
+        ("lost-writes", PASSED, {"expect": {"lost-writes": Verdict.INVALID}}, "plan"),
+        ("faults-applied", unknown(Code.FAULT_WITHOUT_EFFECT), {}, "plan"),
         ("linearizable", unknown(Code.TOO_FEW_OPERATIONS), {}, "plan"),
         ("linearizable", unknown(Code.TIME_LIMIT), {}, "machine"),
         ("linearizable", unknown(Code.CHECKER_CRASHED), {}, "harness"),
-        ("lost", PASSED, ended_in(ErrorCode.PORT_IN_USE), "machine"),
-        ("lost", PASSED, ended_in(ErrorCode.SPAWN_FAILED, errno=errno.EMFILE), "machine"),
-        ("lost", PASSED, ended_in(ErrorCode.NODE_START_TIMEOUT), "plan"),
-        ("lost", PASSED, ended_in(ErrorCode.INTERNAL_ERROR), "harness"),
-        ("lost", PASSED, ended_in(ErrorCode.INTERNAL_ERROR, exception="MemoryError"), "machine"),
-        ("lost", PASSED, ended_in(ErrorCode.USER_CODE_ERROR), "system"),
+        ("lost-writes", PASSED, ended_in(ErrorCode.PORT_IN_USE), "machine"),
+        ("lost-writes", PASSED, ended_in(ErrorCode.SPAWN_FAILED, errno=errno.EMFILE), "machine"),
+        ("lost-writes", PASSED, ended_in(ErrorCode.NODE_START_TIMEOUT), "plan"),
+        ("lost-writes", PASSED, ended_in(ErrorCode.INTERNAL_ERROR), "harness"),
+        (
+            "lost-writes",
+            PASSED,
+            ended_in(ErrorCode.INTERNAL_ERROR, exception="MemoryError"),
+            "machine",
+        ),
+        ("lost-writes", PASSED, ended_in(ErrorCode.USER_CODE_ERROR), "system"),
     ],
 )
 def test_attribution_follows_codes_and_fields(
@@ -198,7 +203,11 @@ def test_only_what_the_run_showed_is_ruled_out(tmp_path: Path) -> None:
 
     def ruled_out(verified: bool | None, verdict: str, **more: Any) -> str:
         wrong = Result(Verdict.INVALID, "key 5", {}, (replace(anomaly, verified=verified),))
-        results = {"linearizable": wrong, "faults": Result(verdict), "nodes": Result(verdict)}
+        results = {
+            "linearizable": wrong,
+            "faults-applied": Result(verdict),
+            "node-crashes": Result(verdict),
+        }
         return " ".join(written(tmp_path, results, history, **more).ruled_out)
 
     claims = ("Faults that did not", "on their own", "no node ended", "Trouble in the harness")
@@ -209,10 +218,12 @@ def test_only_what_the_run_showed_is_ruled_out(tmp_path: Path) -> None:
 
 
 def test_a_run_that_comes_out_as_expected_has_none(tmp_path: Path) -> None:
-    written(tmp_path, {"lost": Result(Verdict.INVALID, "lost")})
+    written(tmp_path, {"lost-writes": Result(Verdict.INVALID, "lost-writes")})
     with pytest.raises(FileNotFoundError):
         written(
-            tmp_path, {"lost": Result(Verdict.INVALID, "lost")}, expect={"lost": Verdict.INVALID}
+            tmp_path,
+            {"lost-writes": Result(Verdict.INVALID, "lost-writes")},
+            expect={"lost-writes": Verdict.INVALID},
         )
     assert not list(tmp_path.iterdir())
 
@@ -238,7 +249,7 @@ def test_both_briefs_tell_of_shrinking_also_when_written_again(tmp_path: Path) -
     kills = (Named("kill"), Named("kill"), Named("pause"))
     gone = removed(replace(PLAN, nemesis=kills), replace(PLAN, nemesis=kills[:1], concurrency=2))
     assert gone == ("1 of 2 kill faults", "1 of 1 pause faults", "8 of 10 clients")
-    results = {"lost": Result(Verdict.INVALID, "lost")}
+    results = {"lost-writes": Result(Verdict.INVALID, "lost-writes")}
     shrinking = Shrinking("from 3 faults to 1", gone, "first", "small")
     for name in ("first", "small"):
         written(tmp_path / name, results)

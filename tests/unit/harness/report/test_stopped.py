@@ -17,7 +17,7 @@ BROKEN = "n2 is broken; the run was stopped there, at 6.278 s"
 NOT_HEALED = "packet was never healed"
 RESULTS = {
     "linearizable": Judged(Verdict.VALID, Verdict.VALID),
-    "faults": Judged(Verdict.UNKNOWN, Verdict.VALID, NOT_HEALED),
+    "faults-applied": Judged(Verdict.UNKNOWN, Verdict.VALID, NOT_HEALED),
     "invariants": Judged(Verdict.INVALID, Verdict.VALID, BROKEN),
 }
 
@@ -27,7 +27,7 @@ def test_terminal_begins_with_it_and_says_the_rest_until_then() -> None:
     assert said == "craq: an invariant is broken, NOT as the plan expects; linearizable until then"
     assert reasons(RESULTS) == [
         f"invariants: {BROKEN}",
-        f"faults: the run was stopped early: {NOT_HEALED}",
+        f"faults-applied: the run was stopped early: {NOT_HEALED}",
     ]
 
 
@@ -37,7 +37,7 @@ def test_page_begins_with_it_and_takes_what_was_still_to_come_for_no_fault_of_it
     assert heading(RESULTS) == f"An invariant is broken: {BROKEN.partition(';')[0]}"
     assert said == "An invariant is broken; linearizable until then"
     assert tone == "bad"
-    assert [row.name for row in table] == ["invariants", "linearizable", "faults"]
+    assert [row.name for row in table] == ["invariants", "linearizable", "faults-applied"]
     assert table[2].cause == f"the run was stopped early: {NOT_HEALED}"
 
 
@@ -59,9 +59,9 @@ def test_list_of_runs_has_it_for_the_reason(tmp_path: Path) -> None:
 
 def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped() -> None:
     whole = {**RESULTS, "invariants": Judged(Verdict.VALID, Verdict.VALID)}
-    assert verdicts("craq", whole, 2) == "craq: linearizable, as expected; faults unknown"
+    assert verdicts("craq", whole, 2) == "craq: linearizable, as expected; faults-applied unknown"
     assert reasons(whole) == [f"faults: {NOT_HEALED}"]
-    assert heading(whole) == f'No verdict from the check "faults": {NOT_HEALED}'
+    assert heading(whole) == f'No verdict from the check "faults-applied": {NOT_HEALED}'
 
 
 def test_terminal_quotes_a_promise_that_is_broken() -> None:

@@ -168,7 +168,10 @@ def test_times_in_the_sentence_of_a_lost_element_are_all_of_its_add() -> None:
         call(16_000, 16_691, 2, "elements", None, [], node="n2"),
     )
     result = Lost().check(history, default_budget())
-    assert headline({"lost": judge("lost", result, {})}) == "1 of 2 acknowledged elements lost"
+    assert (
+        headline({"lost-writes": judge("lost-writes", result, {})})
+        == "1 of 2 acknowledged elements lost"
+    )
     assert result.anomalies[0].sentence.endswith(
         "353 was the first; add 353 of key 1 was acknowledged through n2 at 10.1 s, "
         "1.1 s after partition [n2] and 1.9 s before kill n2"
@@ -178,19 +181,23 @@ def test_times_in_the_sentence_of_a_lost_element_are_all_of_its_add() -> None:
 @pytest.mark.parametrize(
     ("name", "judged", "said"),
     [
-        ("lost", Judged(Verdict.VALID, Verdict.VALID), ""),
-        ("lost", Judged(Verdict.INVALID, Verdict.INVALID, "all is lost"), ""),
+        ("lost-writes", Judged(Verdict.VALID, Verdict.VALID), ""),
+        ("lost-writes", Judged(Verdict.INVALID, Verdict.INVALID, "all is lost"), ""),
         (
-            "lost",
+            "lost-writes",
             Judged(Verdict.VALID, Verdict.INVALID),
-            'The check "lost" was expected to fail, but nothing wrong was found',
+            'The check "lost-writes" was expected to fail, but nothing wrong was found',
         ),
         (
             "all is paid",
             Judged(Verdict.UNKNOWN, Verdict.VALID, "nobody asked", is_property=True),
             'No verdict from the promise "all is paid": nobody asked',
         ),
-        ("nodes", Judged(Verdict.INVALID, Verdict.VALID, "n2 ended\n  panic: x"), "n2 ended"),
+        (
+            "node-crashes",
+            Judged(Verdict.INVALID, Verdict.VALID, "n2 ended\n  panic: x"),
+            "n2 ended",
+        ),
         (
             "mine",
             Judged(Verdict.INVALID, Verdict.VALID, "word " * 99),
