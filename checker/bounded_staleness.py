@@ -20,7 +20,7 @@ Both come down to linearizability. In time: what is asked of a read called at c 
 what linearizability asks of one called at c - bound, so the reads' calls are moved to there. In
 versions: it is linearizability for a model whose reads may be answered from any of the last K + 1
 states (`Recent`). For lists and counters the order is known and no search is
-needed (checker.exact.append_only, with K as slack): a read at place p says that the change at p + K
+needed (monitors/append_only.py, with K as slack): a read at place p says that the change at p + K
 + 1 was not there at its call, and nothing else. A register's order is tried as the system tells it
 (`position`); only where that does not do there is a search.
 

@@ -1,7 +1,7 @@
 """Each session's requests in their order (a chain), and what each does to a state of the search.
 
 A state is a sorted tuple of places with what they hold: registers with their values, or paths with
-their znodes. Values in it are names (checker.calls.name_of), so that 1 is not True.
+their znodes. Values in it are names (op_queries.name_of), so that 1 is not True.
 """
 
 from __future__ import annotations

@@ -244,7 +244,7 @@ def _too_soon(rule: Rule, text: str, call: Call, at: int, other: Member) -> Viol
 class Pace:
     """The checker `progress` of a double barrier: invalid where for longer than `limit` all of a
     round's participants waited for one another, while there was no excuse: excuses are those of
-    checker.recipes.lock, faults and clients that ended."""
+    lock.py, faults and clients that ended."""
 
     name = "progress"
 

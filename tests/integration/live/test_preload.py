@@ -163,7 +163,7 @@ def test_library_is_loaded_from_no_place_where_others_can_put_one(
     assert built("reuseport.c", shared=True) == second
     second.parent.parent.chmod(0o777)
     with pytest.raises(
-        InfrastructureError, match=r"share\.c cannot be built: neither .* can write to"
+        InfrastructureError, match=r"reuseport\.c cannot be built: neither .* can write to"
     ):
         built("reuseport.c", shared=True)
 
@@ -174,6 +174,6 @@ def test_no_compiler_is_said_in_one_sentence(
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
     with pytest.raises(
-        InfrastructureError, match=r"clock\.c needs a C compiler: apt-get install gcc"
+        InfrastructureError, match=r"faketime\.c needs a C compiler: apt-get install gcc"
     ):
         prepare(str(tmp_path / "n1"), sys.executable)

@@ -21,9 +21,9 @@ if os.geteuid() == 0:
     ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # PR_SET_DUMPABLE: as any process that has begun so
 if sys.argv[1] == "refused":
     ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)  # it may leave its user's namespace, and not go on
-before = os.getuid(), os.getgid(), unpack.cache()
+before = os.getuid(), os.getgid(), bootstrap.cache()
 unshare.take_rights()
-assert (os.getuid(), os.getgid(), unpack.cache()) == before
+assert (os.getuid(), os.getgid(), bootstrap.cache()) == before
 assert sys.argv[1] == "given" or not unshare.has_rights()
 """
 

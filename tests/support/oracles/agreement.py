@@ -1,6 +1,6 @@
 """Whether every algorithm says of a small history what trying every order says.
 
-The algorithms are those that `decide` goes through: what is registered in checker.exact.registry,
+The algorithms are those that `decide` goes through: what is registered in monitors/registry.py,
 unique values, both searches and the kernel, each where it applies; the searches once more on the
 model as a user would write it, with nothing but `initial` and `step`; and `check` as a whole.
 """

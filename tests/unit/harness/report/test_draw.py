@@ -59,12 +59,12 @@ def draw(
         name: Judged(r.verdict, r.verdict, r.cause, r.data) for name, r in results.items()
     }
     plan = changes.pop("plan", PLAN)
-    changes["system"] = describe_system(plan)
     return report.draw(
         folder,
         plan,
         history,
         results,
+        system=describe_system(plan),
         judged=judged,
         duration=3.25,
         command="weaklink run plans/stale.yaml --seed 7",
