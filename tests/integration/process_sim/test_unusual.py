@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import pickle
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -11,6 +13,7 @@ import pytest
 
 from tests.support.simulated_program import alone
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.drivers.process_sim.fork_server import INSIDE
 
 pytestmark = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
@@ -94,6 +97,38 @@ print(Own().open("file", "w").write("x") == Own().stat("file").st_size and not O
     "a process finds itself by its number": """
 print(open(f"/proc/{os.getpid()}/comm").read() == open("/proc/self/comm").read())
 """,
+    "replaced functions accept the keyword arguments of the originals": CONNECTED
+    + """
+import select
+accepted, buffer, poll = server.accept()[0], bytearray(8), select.epoll()
+poll.register(accepted, eventmask=select.EPOLLOUT), poll.modify(accepted, eventmask=select.EPOLLIN)
+open("file", "w").write("abc")
+os.sendfile(out_fd=client.fileno(), in_fd=os.open("file", os.O_RDONLY), offset=0, count=3)
+sizes = [len(poll.poll()), accepted.recv_into(buffer, nbytes=2)]
+sizes += [accepted.recvfrom_into(buffer, nbytes=1)[0], os.dup2(1, fd2=50)]
+if not (child := os.fork()):
+    os._exit(status=3)
+if not (other := os.fork()):
+    os.execve(sys.executable, argv=[sys.executable, "-c", "exit(4)"], env=os.environ)
+codes = [os.waitpid(pid, 0)[1] >> 8 for pid in (child, other)]
+print(sizes + codes == [1, 2, 1, 50, 3, 4] or sizes + codes)
+""",
+    "buffers are measured in bytes": """
+from array import array
+sent, from_pipe, from_socket = array("i", [1, 2]), array("i", [0, 0]), array("i", [0, 0])
+reader, writer = os.pipe()
+udp = socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("127.0.0.1", 0)), os.write(writer, sent)
+sizes = [os.readv(reader, [from_pipe]), udp.sendto(sent, udp.getsockname())]
+sizes.append(udp.recvfrom_into(from_socket)[0])
+print(sizes == [8, 8, 8] and sent == from_pipe == from_socket or sizes)
+""",
+    "a module is patched although its spec was looked up before": """
+import importlib.util
+importlib.util.find_spec("uuid")
+import uuid
+print(uuid.getnode() == 0x02_00_00_00_00_01)
+""",
 }
 DRAWS = """
 import resource
@@ -119,6 +154,24 @@ def test_chance_of_c_code_is_the_seeds_and_real_children_are_named(tmp_path: Pat
     said, notes = run(tmp_path / "a", DRAWS)
     assert said == run(tmp_path / "b", DRAWS)[0] and "ru_utime" in said
     assert notes == ["n1: its child true is not simulated"]
+
+
+def run_with_guest_path(*arguments: str) -> str:
+    """Run Python outside a simulation and without site packages, and return its output."""
+    command = [sys.executable, "-S", "-u", *arguments]
+    return subprocess.check_output(command, env={"PYTHONPATH": str(INSIDE)}, text=True)
+
+
+def test_annotations_of_the_guest_code_import_nothing() -> None:
+    program = "import sys, weaklink_guest; print({'typing', '__future__'} & set(sys.modules))"
+    assert run_with_guest_path("-c", program) == "set()\n"
+
+
+def test_function_is_called_from_a_script_without_a_suffix(tmp_path: Path) -> None:
+    script = tmp_path / "tool"
+    script.write_text("def greet(name): print('hello', name)")
+    call = [str(script), "__main__", "greet", pickle.dumps(["n1"]).hex()]
+    assert run_with_guest_path("-m", "weaklink_guest.call_main", *call) == "hello n1\n"
 
 
 @pytest.mark.real

@@ -42,7 +42,7 @@ T = TypeVar("T")
 
 def ask(*question: Any) -> Any:
     """The world's answer. Raises InfrastructureError where it says why something cannot be done."""
-    from weaklink_guest import channel as line  # type: ignore[import-not-found]
+    from weaklink_guest import channel as line
 
     answer = line.ask(*question)
     if isinstance(answer, tuple) and answer[:1] == ("error",):
@@ -154,6 +154,7 @@ class SimulatedRunning:
         self.ended = asyncio.Event()
         loop = asyncio.get_running_loop()
         gone = sockets.items.setdefault("gone", _Gone())
+        assert isinstance(gone, _Gone)
         gone.waiting[number] = lambda: loop.call_soon_threadsafe(self.ended.set)
 
     @property

@@ -3,7 +3,12 @@ signals, all of which belong to the world outside (harness/drivers/process_sim).
 only, for Python 3.9 and newer: it runs in the program's own interpreter.
 
 The order of the imports matters: each module replaces a part of the standard library before the
-next one, or the program, imports that."""
+next one, or the program, imports that.
+
+Type annotations must not import anything at run time, not even `typing` or `__future__`: those
+modules would be loaded into every simulated program. Import types under `if TYPE_CHECKING:`, and
+quote any annotation that uses them or `|`.
+"""
 
 import _socket
 import _thread
@@ -29,10 +34,10 @@ from weaklink_guest import libc_hooks, processes, semaphores, import_hooks  # no
 _OURS = {name for name in sys.modules if name.startswith(__name__)}
 
 
-class Builtin(functools.partial):
+class Builtin(functools.partial[object]):
     """A function that does not become a method in a class, as those in C do not."""
 
-    def __get__(self, *_):
+    def __get__(self, *_: object) -> "Builtin":
         return self
 
 
@@ -46,7 +51,7 @@ for _name in _early:  # they hold what was replaced since
     importlib.reload(sys.modules[_name])
 
 
-def begin():
+def begin() -> None:
     """Come into the world, and be what it says."""
     clock.begin(channel.begin())
     files.begin()

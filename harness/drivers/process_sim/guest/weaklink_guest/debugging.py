@@ -14,27 +14,33 @@ import threading
 
 from weaklink_guest import channel, import_hooks, threads
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from asyncio import Task
+    from types import FrameType, TracebackType
+    from typing import Any
+
 HERE = os.path.dirname(__file__)
 LIBRARIES = os.path.dirname(os.__file__), "<"
 END_WITH_PARENT = 1  # PR_SET_PDEATHSIG
 CLEAR = "\r\x1b[K\x1b[?25h"  # the line of a progress bar, which hides the cursor, too
 WAITS_FOR = {"cr_frame": "cr_await", "gi_frame": "gi_yieldfrom", "ag_frame": "ag_await"}
 
-_debugger = None
+_debugger: "Debugger | None" = None
 
 
-def _is_ours(frame):
+def _is_ours(frame: "FrameType") -> bool:
     return os.path.dirname(frame.f_code.co_filename) == HERE
 
 
-def _is_program(frame):
+def _is_program(frame: "FrameType") -> bool:
     file = frame.f_code.co_filename
     return not file.startswith(LIBRARIES) and "-packages" + os.sep not in file
 
 
-def _of_thread(frame):
+def _of_thread(frame: "FrameType | None") -> "list[FrameType]":
     """The frames of a thread, the outermost first, without ours and those of a debugger."""
-    frames = []
+    frames: list[FrameType] = []
     while frame is not None:
         if frame.f_globals.get("__name__") in ("bdb", __name__):
             frames.clear()
@@ -44,9 +50,10 @@ def _of_thread(frame):
     return frames
 
 
-def _of_task(task):
+def _of_task(task: "Task[Any]") -> "list[FrameType]":
     """The frames of a task of asyncio that waits."""
-    frames, it = [], task.get_coro()
+    frames: list[FrameType] = []
+    it: object = task.get_coro()
     while it is not None:
         kind = next((kind for kind in WAITS_FOR if getattr(it, kind, None)), None)
         if kind:
@@ -55,12 +62,15 @@ def _of_task(task):
     return frames
 
 
-def _stacks():
+def _stacks() -> "list[tuple[str, list[FrameType]]]":
     """By name, the frames of all threads and tasks that are somewhere in the program's own code; of
     the main thread alone, where none is."""
     running = sys._current_frames()
-    alive = [thread for thread in threading.enumerate() if thread.ident in running]
-    found = [(thread.name, _of_thread(running[thread.ident])) for thread in alive]
+    found = [
+        (thread.name, _of_thread(running[thread.ident]))
+        for thread in threading.enumerate()
+        if thread.ident in running
+    ]
     if "asyncio" in sys.modules:
         kind = sys.modules["asyncio"].Task
         tasks = [it for it in gc.get_objects() if issubclass(type(it), kind) and not it.done()]
@@ -73,14 +83,16 @@ def _stacks():
 class Debugger(pdb.Pdb):
     """pdb, which also knows threads."""
 
-    def __init__(self, terminal):
+    def __init__(self, terminal: str) -> None:
         self._out = open(terminal, "w")
         super().__init__(stdout=self._out, skip=["weaklink_guest*"], nosigint=True)
         self.use_rawinput, self.prompt = True, f"({channel.me['host']}) "
         self._terminal = terminal
-        self._chosen = None  # frames that somebody looks at, which do not run
+        self._chosen: list[FrameType] | None = (
+            None  # frames that somebody looks at, which do not run
+        )
 
-    def look(self):
+    def look(self) -> None:
         """Stop where the program waits."""
         self.reset()
         threads.traced = self._join
@@ -94,7 +106,7 @@ class Debugger(pdb.Pdb):
         self.interaction(self._chosen[-1], None)
         self._chosen = None
 
-    def do_threads(self, number):
+    def do_threads(self, number: str) -> None:
         """threads [number]
         List the threads and tasks that are in the program's own code, or look at one of them.
         """
@@ -112,32 +124,34 @@ class Debugger(pdb.Pdb):
         else:
             self.error(f"expected a number from 1 to {len(stacks)}")
 
-    def get_stack(self, frame, traceback):
+    def get_stack(
+        self, frame: "FrameType | None", traceback: "TracebackType | None"
+    ) -> "tuple[list[tuple[FrameType, int]], int]":
         """See pdb."""
         if self._chosen:
             return [(it, it.f_lineno) for it in self._chosen], _innermost(self._chosen)
         stack = [it for it in super().get_stack(frame, traceback)[0] if not _is_ours(it[0])]
         return stack, len(stack) - 1
 
-    def set_trace(self, frame=None):
+    def set_trace(self, frame: "FrameType | None" = None) -> None:
         """Stop at the next line."""
         threads.traced = self._join
         self.message(CLEAR)
         super().set_trace(frame)
 
-    def set_continue(self):
+    def set_continue(self) -> None:
         """See bdb."""
         super().set_continue()
         if not self.breaks:
             threads.traced = None
 
-    def set_quit(self):
+    def set_quit(self) -> None:
         """End the world."""
         channel.ask("quit")
 
     trace_dispatch = import_hooks.unwatched(pdb.Pdb.trace_dispatch)
 
-    def cmdloop(self, intro=None):
+    def cmdloop(self, intro: object = None) -> None:
         """Commands are read from descriptor 0, which alone lets people edit their lines."""
         inner = sys.stdin, sys.stdout
         kept = [os.dup(0), os.dup(1)]
@@ -155,10 +169,10 @@ class Debugger(pdb.Pdb):
                 channel._dup2(kept[place], place)
                 os.close(kept[place])
 
-    def _join(self):
+    def _join(self) -> None:
         """A thread goes on: it, too, stops at breakpoints."""
         if sys.gettrace() is None:
-            frame = sys._getframe(1)
+            frame: FrameType | None = sys._getframe(1)
             while frame is not None:
                 if not _is_ours(frame):
                     frame.f_trace = self.trace_dispatch
@@ -166,13 +180,13 @@ class Debugger(pdb.Pdb):
             sys.settrace(self.trace_dispatch)
 
 
-def _innermost(frames):
+def _innermost(frames: "list[FrameType]") -> int:
     """The place of the innermost frame of the program's own."""
     own = [place for place, frame in enumerate(frames) if _is_program(frame)]
     return own[-1] if own else len(frames) - 1
 
 
-def debugger():
+def debugger() -> "Debugger | None":
     """The debugger; None where there is no terminal, which is said."""
     global _debugger
     terminal = channel.ask("terminal")

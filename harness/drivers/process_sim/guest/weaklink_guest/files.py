@@ -12,7 +12,17 @@ import stat
 import sys
 
 from weaklink_guest import channel, clock, sockets, threads
+from weaklink_guest.patching import patch
 from weaklink_guest.sockets import ERR, HUP, IN, OUT
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import IO, Any, TypeVar
+
+    from _typeshed import FileDescriptorLike, FileDescriptorOrPath, ReadableBuffer, WriteableBuffer
+
+    T = TypeVar("T")
 
 _pipe, _pipe2, read_real, write_real = os.pipe, os.pipe2, os.read, os.write
 _getsid = os.getsid
@@ -23,14 +33,15 @@ NAPS = 100  # tenths of a real second for which a program that sleeps is waited 
 RIGHTS = 0x20080522  # the version of capset(2)
 
 _library = clock.floor
-pipes = set()  # descriptors of ours
-direct = set()  # those that lead to programs which are not simulated, and their pidfds
-_hoped, _silent = set(), set()  # of these: who is waited for, and who has said nothing for a second
-_polls = {}  # by descriptor, what asks the system about it
+pipes: set[int] = set()  # descriptors of ours
+direct: set[int] = set()  # those that lead to programs which are not simulated, and their pidfds
+_hoped: set[int] = set()  # Those of `direct` that a thread waits for.
+_silent: set[int] = set()  # Those of `direct` that have had no data for a second.
+_polls: "dict[int, select.poll]" = {}  # by descriptor, what asks the system about it
 is_shared = False  # other processes of this host may hold our pipes, too
 
 
-def begin():
+def begin() -> None:
     """See the files as all programs of this world do, where it keeps their changes apart
     (harness/drivers/process_sim/fs_isolation.py). The calls are the same where it does not: so is
     memory then."""
@@ -47,7 +58,7 @@ def begin():
         channel.note("what it writes outside {data} stays after the run")
 
 
-def state(fd, patience_ms=0):
+def state(fd: int, patience_ms: int = 0) -> int:
     """What can be done with a descriptor now, or within so much real time, in poll's bits."""
     socket = sockets.by_fd.get(fd)
     if socket is None:
@@ -62,7 +73,7 @@ def state(fd, patience_ms=0):
     return socket.bits()
 
 
-def await_children():
+def await_children() -> bool:
     """Before time goes on: programs that are not simulated, for which somebody waits, are given a
     real second, and more while they work. Whether one has said something."""
     if not _hoped:
@@ -80,7 +91,7 @@ def await_children():
     return bool(found)
 
 
-def _is_anybody_working(may_sleep):
+def _is_anybody_working(may_sleep: bool) -> bool:
     """Whether any other program of this session has something to do, or sleeps for some time if it
     may. Those that are simulated stand still meanwhile."""
     session = os.readlink("/proc/self"), str(_getsid(0))
@@ -98,12 +109,12 @@ def _is_anybody_working(may_sleep):
     return False
 
 
-def _is_pipe(fd):
+def _is_pipe(fd: int) -> bool:
     """Also of one that was inherited."""
     return fd in pipes or (fd > 2 and fd not in direct and _is_pipe_of_system(fd))
 
 
-def _is_pipe_of_system(fd):
+def _is_pipe_of_system(fd: int) -> bool:
     try:
         mode = os.fstat(fd).st_mode
     except OSError:
@@ -111,18 +122,18 @@ def _is_pipe_of_system(fd):
     return stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)
 
 
-def _opened(ends):
+def _opened(ends: tuple[int, int]) -> tuple[int, int]:
     pipes.update(ends)
     return ends
 
 
-def _tell():
+def _tell() -> None:
     """Have other processes look at the pipes that they share with this one."""
     if is_shared and channel.outbox[-1:] != [("look",)]:
         channel.outbox.append(("look",))
 
 
-def read(fd, size):
+def read(fd: int, size: int) -> bytes:
     """os.read, of any."""
     if fd in sockets.by_fd:
         return _View(fd).recv(size)
@@ -134,7 +145,7 @@ def read(fd, size):
     return data
 
 
-def write(fd, data):
+def write(fd: int, data: "ReadableBuffer") -> int:
     """os.write, to any."""
     if fd in sockets.by_fd:
         return _View(fd).send(data)
@@ -157,53 +168,56 @@ class _View(sockets.Socket):
 
     __slots__ = ()
 
-    def __init__(self, fd):
+    def __init__(self, fd: int) -> None:
         self._fd, self._state, self._family, self._timeout = fd, sockets.by_fd[fd], 2, None
 
-    def __del__(self):
+    def __del__(self) -> None:
         pass
 
 
-def readv(fd, buffers):
+def readv(fd: int, buffers: "Iterable[WriteableBuffer]") -> int:
     """os.readv."""
-    data, size = memoryview(read(fd, sum(map(len, buffers)))), 0
-    for buffer in buffers:
+    views = [memoryview(buffer).cast("B") for buffer in buffers]
+    data, size = memoryview(read(fd, sum(map(len, views)))), 0
+    for buffer in views:
         part = data[size : size + len(buffer)]
         buffer[: len(part)] = part
         size += len(part)
     return size
 
 
-def sendfile(out, source, offset=None, count=0, *_, **__):
+def sendfile(
+    out_fd: int, in_fd: int, offset: "int | None" = None, count: int = 0, *_: object, **__: object
+) -> int:
     """os.sendfile."""
-    data = read_real(source, count) if offset is None else os.pread(source, count, offset)
-    return write(out, data) if data else 0
+    data = read_real(in_fd, count) if offset is None else os.pread(in_fd, count, offset)
+    return write(out_fd, data) if data else 0
 
 
 class _Sorted:
     """os.scandir, in order."""
 
-    def __init__(self, path="."):
+    def __init__(self, path: str = ".") -> None:
         with _scandir(path) as found:
             self._left = iter(sorted(found, key=lambda entry: entry.name))
 
-    def __iter__(self):
+    def __iter__(self) -> "_Sorted":
         return self
 
-    def __next__(self):
+    def __next__(self) -> "os.DirEntry[str]":
         return next(self._left)
 
-    def close(self):
+    def close(self) -> None:
         self._left = iter(())
 
-    def __enter__(self):
+    def __enter__(self) -> "_Sorted":
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
 
-def close(fd):
+def close(fd: int) -> None:
     """os.close, of any. Our line is not there for a program that closes all."""
     if fd == channel.fd:
         raise OSError(errno.EBADF, os.strerror(errno.EBADF))
@@ -213,7 +227,7 @@ def close(fd):
     _tell()
 
 
-def closerange(low, high):
+def closerange(low: int, high: int) -> None:
     """os.closerange: a daemon closes all that it does not know; our line stays."""
     for fd in map(int, _listdir("/proc/self/fd")):
         if low <= fd < high and fd != channel.fd:
@@ -223,10 +237,10 @@ def closerange(low, high):
                 pass
 
 
-def _patient(lock):
+def _patient(lock: "Callable[..., T]") -> "Callable[..., T]":
     """flock or lockf: who waits for a lock lets the others go on, of whom one has it."""
 
-    def patient(fd, operation, *rest):
+    def patient(fd: "FileDescriptorLike", operation: int, *rest: int) -> "T":
         while True:
             try:
                 return lock(fd, operation | fcntl.LOCK_NB, *rest)
@@ -241,27 +255,25 @@ def _patient(lock):
 class _Pipe(io.RawIOBase):
     """io.FileIO, of a pipe."""
 
-    def __init__(self, fd, mode, closes):
+    def __init__(self, fd: int, mode: str, closes: bool) -> None:
         self._fd, self._closes, self.mode, self.name = fd, closes, mode, fd
 
-    def fileno(self):
+    def fileno(self) -> int:
         return self._fd
 
-    def readable(self):
+    def readable(self) -> bool:
         return "r" in self.mode
 
-    def writable(self):
+    def writable(self) -> bool:
         return "w" in self.mode or "a" in self.mode
 
-    def readinto(self, buffer):
-        data = read(self._fd, len(buffer))
-        buffer[: len(data)] = data
-        return len(data)
+    def readinto(self, buffer: "WriteableBuffer") -> int:
+        return readv(self._fd, [buffer])
 
-    def write(self, data):
+    def write(self, data: "ReadableBuffer") -> int:
         return write(self._fd, data)
 
-    def close(self):
+    def close(self) -> None:
         if not self.closed:
             super().close()
             if self._closes:
@@ -269,15 +281,15 @@ class _Pipe(io.RawIOBase):
 
 
 def opened(
-    file,
-    mode="r",
-    buffering=-1,
-    encoding=None,
-    errors=None,
-    newline=None,
-    closefd=True,
-    opener=None,
-):
+    file: "FileDescriptorOrPath",
+    mode: str = "r",
+    buffering: int = -1,
+    encoding: "str | None" = None,
+    errors: "str | None" = None,
+    newline: "str | None" = None,
+    closefd: bool = True,
+    opener: "Callable[[str, int], int] | None" = None,
+) -> "IO[Any] | io.IOBase":
     """open, of any."""
     if isinstance(file, str) and file.startswith(f"/proc/{channel.process}/"):  # as psutil does
         file = "/proc/self/" + file.split("/", 3)[3]
@@ -286,13 +298,13 @@ def opened(
     raw = _Pipe(file, mode, closefd)
     if buffering == 0:
         return raw
-    buffered = (io.BufferedReader if raw.readable() else io.BufferedWriter)(raw)
+    buffered = io.BufferedReader(raw) if raw.readable() else io.BufferedWriter(raw)
     if "b" in mode:
         return buffered
     return io.TextIOWrapper(buffered, encoding, errors, newline, line_buffering=buffering == 1)
 
 
-def take_over_standard():
+def take_over_standard() -> None:
     """Where who started this program holds the other ends of its standard files, they are pipes of
     ours."""
     for fd, name, mode in ((0, "stdin", "r"), (1, "stdout", "w"), (2, "stderr", "w")):
@@ -305,13 +317,14 @@ def take_over_standard():
         setattr(sys, f"__{name}__", file)
 
 
-sockets.files = sys.modules[__name__]
+patch(sockets, files=sys.modules[__name__])
 threads.await_children = await_children
-builtins.open = io.open = opened
+patch(builtins, open=opened)
+patch(io, open=opened)
 fcntl.flock, fcntl.lockf = _patient(fcntl.flock), _patient(fcntl.lockf)
 os.pipe, os.pipe2 = lambda: _opened(_pipe()), lambda flags: _opened(_pipe2(flags))
 os.read, os.write, os.sendfile, os.close, os.closerange = read, write, sendfile, close, closerange
-os.readv, os.writev = readv, lambda fd, buffers: write(fd, b"".join(buffers))
+patch(os, readv=readv, writev=lambda fd, buffers: write(fd, b"".join(buffers)))
 if hasattr(os, "readinto"):  # since Python 3.14
     os.readinto = lambda fd, buffer: readv(fd, [buffer])
-os.listdir, os.scandir = lambda path=".": sorted(_listdir(path)), _Sorted
+patch(os, listdir=lambda path=".": sorted(_listdir(path)), scandir=_Sorted)

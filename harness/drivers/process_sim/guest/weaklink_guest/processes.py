@@ -17,6 +17,14 @@ import time
 from contextlib import suppress
 
 from weaklink_guest import channel, clock, files, libc_hooks, signals, sockets, threads
+from weaklink_guest.patching import patch
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from typing import Any, NoReturn
+
+    from _typeshed import StrOrBytesPath
 
 _fork, _waitpid, _kill, _killpg, _exit = os.fork, os.waitpid, os.kill, os.killpg, os._exit
 _execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
@@ -31,15 +39,16 @@ ANSWER, PIPE_SIZE = 1 << 20, 1031  # bytes that these may say at once, and F_SET
 PATIENCE_MS = 30_000  # for one of these to end
 OURS = (channel.VARIABLE, INHERITED, PRELOADED)  # variables that children who are real do not get
 
-_environment = {}  # these, as they were given
-_children = {}  # real numbers, by those of the world
-_real_children = {}  # by number, the program and its pidfd
-_ended = []
-_forking = {}  # the threads that are in `fork`, and the number of the child once it has one
+_environment: dict[str, str] = {}  # these, as they were given
+_children: dict[int, int] = {}  # real numbers, by those of the world
+_real_children: dict[int, tuple[str, int]] = {}  # by number, the program and its pidfd
+_ended: list[int] = []
+# The threads that are in `fork`, and the number of the child once it has one.
+_forking: "dict[threads.Thread, int | None]" = {}
 parent = 0
 
 
-def begin():
+def begin() -> None:
     """Take over what was left to this process by who has started it."""
     global parent
     _environment.update({name: os.environ.pop(name) for name in OURS if name in os.environ})
@@ -57,7 +66,7 @@ def begin():
         sockets.thaw(*state)
 
 
-def fork():
+def fork() -> int:
     """os.fork. The child waits for its first turn."""
     me = threads.current
     _forking[me] = None
@@ -69,12 +78,13 @@ def fork():
             threads.unwatched -= 1
     if not child:
         return 0
+    assert number is not None  # `_announce` has run.
     _children[number] = child
     channel.outbox.append(("started", number, child))
     return number
 
 
-def _announce():
+def _announce() -> None:
     """Just before a fork. Others' hooks have run by now, since they may wait for a lock. From here
     on no thread is held: the world expects the child at the end of this turn."""
     if threads.current not in _forking:
@@ -86,7 +96,7 @@ def _announce():
     channel.outbox += [("hold end", number, end) for end in sockets.ends]
 
 
-def _begin():
+def _begin() -> None:
     """In a child, which has its parent's memory and one thread. Others' hooks run after this, since
     they may start threads."""
     global parent
@@ -108,7 +118,7 @@ def _begin():
     clock.seed(settings["seed"])
 
 
-def _runs_python(words, paths, depth=2):
+def _runs_python(words: list[bytes], paths: list[bytes], depth: int = 2) -> bool:
     """Whether a command runs Python: by itself, as a script that names it, or by way of a shell or
     its kind that is told to start such a one."""
     path = next((path for path in paths if os.path.isfile(path)), b"")
@@ -123,7 +133,7 @@ def _runs_python(words, paths, depth=2):
     return any(_runs_python([], paths, depth - 1) for paths in places if paths)
 
 
-def _script(path):
+def _script(path: bytes) -> list[bytes]:
     """The lines by which a script may start something: its first, and the commands of a shell."""
     try:
         with open(path, "rb") as script:
@@ -136,7 +146,7 @@ def _script(path):
     return head + [one for one in (first, *rest) if not one.strip().startswith(b"#")]
 
 
-def _started_real(pid, path, pipe_in=-1, pipe_out=-1):
+def _started_real(pid: int, path: "StrOrBytesPath", pipe_in: int = -1, pipe_out: int = -1) -> None:
     """Take note of a child that is not simulated. Time goes on once it has ended, or rests. One
     that Python asks ends before anything else happens, so that its speed cannot change the run."""
     over = clock.floor.syscall(PIDFD_OPEN, pid, 0)
@@ -151,7 +161,7 @@ def _started_real(pid, path, pipe_in=-1, pipe_out=-1):
         files.state(over)
 
 
-def _check_options(words):
+def _check_options(words: list[bytes]) -> None:
     """Raises OSError for options by which Python would not find what simulates it."""
     for word in words[1:] if b"python" in os.path.basename(words[0]) else ():
         if word[:1] != b"-" or word[1:2] in (b"c", b"m", b"-"):
@@ -161,9 +171,9 @@ def _check_options(words):
             raise OSError(errno.ENOTSUP, what)
 
 
-def _forked_exec(*args):
+def _forked_exec(*arguments: "Any") -> int:
     """_posixsubprocess.fork_exec: a child that runs Python joins the world."""
-    args = list(args)
+    args = list(arguments)
     files.direct.add(args[12])  # subprocess waits here for the exec, which is real
     words = [os.fsencode(word) for word in args[0]]
     if not _runs_python(words, [os.fsencode(path) for path in args[1]]):
@@ -172,7 +182,7 @@ def _forked_exec(*args):
         _started_real(child, words[0], args[7], args[8])
         return child
     _check_options(words)
-    number = channel.ask("fork")
+    number: int = channel.ask("fork")
     files.is_shared = True
     held = {fd: sockets.by_fd[fd] for fd in args[3] if fd in sockets.by_fd}
     for it in held.values():
@@ -188,7 +198,9 @@ def _forked_exec(*args):
     return number
 
 
-def _with_ours(environment, number, held):
+def _with_ours(
+    environment: dict[bytes, bytes], number: int, held: "dict[int, sockets.State]"
+) -> dict[bytes, bytes]:
     """The environment for a Python that comes in as this process, with these sockets."""
     path = environment.get(b"PYTHONPATH", b"").split(b":")
     inside = os.fsencode(INSIDE)
@@ -204,17 +216,19 @@ def _with_ours(environment, number, held):
     }
 
 
-def execve(path, words, environment):
+def execve(
+    path: "StrOrBytesPath", argv: "Sequence[StrOrBytesPath]", env: "Mapping[Any, Any]"
+) -> "NoReturn":
     """os.execve. Python comes in anew, as the same process; anything else is a child of this one
     instead, which does nothing more."""
-    words = [os.fsencode(word) for word in words]
+    words = [os.fsencode(word) for word in argv]
     if not os.access(path, os.X_OK):
-        return _execve(path, words, environment)  # which says what is wrong
+        _execve(path, words, env)  # which says what is wrong
     if not _runs_python(words, [os.fsencode(path)]):
-        child = _spawn(path, words, environment)
+        child = _spawn(path, words, env)
         _started_real(child, path)
         status = waitpid(child, 0)[1]
-        end(os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status))
+        _exit_process(os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status))
     _check_options(words)
     held = {}
     for fd in list(sockets.by_fd):
@@ -222,12 +236,12 @@ def execve(path, words, environment):
             held[fd] = sockets.by_fd[fd]
         else:
             sockets.close(fd)
-    encoded = {os.fsencode(name): os.fsencode(text) for name, text in environment.items()}
+    encoded = {os.fsencode(name): os.fsencode(text) for name, text in env.items()}
     channel.say("exec")
-    return _execve(path, words, _with_ours(encoded, channel.process, held))
+    _execve(path, words, _with_ours(encoded, channel.process, held))
 
 
-def _end_real(pid, status):
+def _end_real(pid: int, status: int) -> None:
     """A child that was not simulated has ended, maybe because it tried to open a socket."""
     program, over = _real_children.pop(pid)
     files.close(over)
@@ -235,25 +249,25 @@ def _end_real(pid, status):
         channel.outbox.append(("outside", program))
 
 
-def _await_real(pid, options):
+def _await_real(pid: int, options: int) -> None:
     """Let others go on until a child that is not simulated has ended."""
     over = _real_children[pid][1]
     if not files.state(over) and not options & os.WNOHANG:
         threads.wait(lambda: files.state(over))
 
 
-def waitpid(pid, options):
+def waitpid(pid: int, options: int) -> tuple[int, int]:
     """os.waitpid."""
     if pid in _real_children:
         _await_real(pid, options)
-        found = _waitpid(pid, options)
-        if found[0]:
-            _end_real(*found)
-        return found
+        result = _waitpid(pid, options)
+        if result[0]:
+            _end_real(*result)
+        return result
     if not _children or (pid > 0 and pid not in _children):
         raise ChildProcessError(10, "No child processes")
 
-    def found():
+    def found() -> list[int]:
         return [number for number in _ended if pid <= 0 or number == pid]
 
     if not options & os.WNOHANG:
@@ -268,12 +282,12 @@ def waitpid(pid, options):
     return number, status
 
 
-def _wait4(pid, options):
+def _wait4(pid: int, options: int) -> "tuple[int, int, resource.struct_rusage]":
     """os.wait4."""
     return (*waitpid(pid, options), resource.getrusage(resource.RUSAGE_CHILDREN))
 
 
-def waitid(kind, pid, options):
+def waitid(kind: int, pid: int, options: int) -> "os.waitid_result | None":
     """os.waitid, of one child."""
     if kind == os.P_PID and pid in _real_children:
         _await_real(pid, options)
@@ -290,13 +304,13 @@ def waitid(kind, pid, options):
     return found
 
 
-def _child_ended(number):
+def _child_ended(number: int) -> None:
     _ended.append(number)
     if signal.getsignal(signal.SIGCHLD) not in (signal.SIG_DFL, signal.SIG_IGN, None):
         threads.signals.append(signal.SIGCHLD)
 
 
-def kill(pid, number):
+def kill(pid: int, number: int) -> None:
     """os.kill, of this host's processes. Numbers here are not the machine's, where others have
     them."""
     if pid in (channel.process, 0):
@@ -310,7 +324,7 @@ def kill(pid, number):
         raise ProcessLookupError(3, "No such process")
 
 
-def killpg(group, number):
+def killpg(group: int, number: int) -> None:
     """os.killpg. Each process leads a group, of those that it has started."""
     if group in _real_children:
         try:
@@ -321,7 +335,7 @@ def killpg(group, number):
         raise ProcessLookupError(3, "No such process")
 
 
-def _system(command):
+def _system(command: "StrOrBytesPath") -> int:
     """os.system."""
     import subprocess
 
@@ -329,21 +343,26 @@ def _system(command):
     return -code if code < 0 else code << 8
 
 
-def end(code=None):
-    """os._exit; what was sent last still goes out."""
+def _leave() -> None:
+    """Tell the simulator that the process exits. Pending output is still delivered."""
     threads.unwatched += 1
     channel.say("end")
     libc_hooks.leave()
-    if code is not None:
-        _exit(code)
+
+
+def _exit_process(status: int) -> "NoReturn":
+    """os._exit."""
+    _leave()
+    _exit(status)
 
 
 sockets.items["child"] = _child_ended
 os.register_at_fork(before=_announce, after_in_child=_begin)  # the first are nearest to the fork
-os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, end
+os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, _exit_process
 
 os.wait, os.wait3, os.wait4 = lambda: waitpid(-1, 0), lambda options: _wait4(-1, options), _wait4
-os.waitid, os.execve, os.system = waitid, execve, _system
+os.waitid, os.system = waitid, _system
+patch(os, execve=execve)
 os.execv = lambda path, words: execve(path, words, os.environ)
 os.getpid, os.getppid = lambda: channel.process, lambda: parent
 os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or channel.process
@@ -351,7 +370,7 @@ os.getsid = os.getpgid
 vars(os).pop("pidfd_open", None)  # asyncio then waits for children by a thread
 del os.posix_spawn, os.posix_spawnp  # and subprocess uses fork_exec
 _posixsubprocess.fork_exec = _forked_exec
-atexit.register(end)
+atexit.register(_leave)
 
 # What differs from machine to machine, and from minute to minute, is not shown.
 os.cpu_count = lambda: 4

@@ -2,18 +2,19 @@
 would wait out of our sight. Here a semaphore is a named pipe with as many bytes in it as may still
 come in: it can be waited for, and shared."""
 
-import _multiprocessing
+import _multiprocessing  # type: ignore[import-not-found]
 import array
 import fcntl
 import os
 import termios
 
-from weaklink_guest import clock, files, threads
+from weaklink_guest import clock, files, sockets, threads
+from weaklink_guest.patching import patch
 
 RECURSIVE = 0
 
 
-def _path(name):
+def _path(name: str) -> str:
     import tempfile
 
     return os.path.join(tempfile.gettempdir(), "semaphore" + name.replace("/", "-"))
@@ -23,8 +24,10 @@ class SemLock:
     """_multiprocessing.SemLock."""
 
     SEM_VALUE_MAX = 2**15  # what a pipe has room for
+    name: "str | None"
+    _owner: "int | None"
 
-    def __init__(self, kind, value, maxvalue, name, unlink):
+    def __init__(self, kind: int, value: int, maxvalue: int, name: str, unlink: bool) -> None:
         os.mkfifo(_path(name))
         self._open(kind, maxvalue, name)
         if value:
@@ -33,26 +36,26 @@ class SemLock:
             sem_unlink(name)
             self.name = None
 
-    def _open(self, kind, maxvalue, name):
+    def _open(self, kind: int, maxvalue: int, name: str) -> None:
         self.kind, self.maxvalue, self.name = kind, maxvalue, name
         self._held, self._owner = 0, None  # by this process
         self.handle = os.open(_path(name), os.O_RDWR | os.O_NONBLOCK)
         files.pipes.add(self.handle)
 
     @classmethod
-    def _rebuild(cls, handle, kind, maxvalue, name):
+    def _rebuild(cls, handle: int, kind: int, maxvalue: int, name: str) -> "SemLock":
         lock = cls.__new__(cls)
         lock._open(kind, maxvalue, name)
         return lock
 
-    def __del__(self):
+    def __del__(self) -> None:
         if hasattr(self, "handle"):
             os.close(self.handle)
 
-    def _can_enter(self):
-        return files.state(self.handle) & files.IN
+    def _can_enter(self) -> int:
+        return files.state(self.handle) & sockets.IN
 
-    def acquire(self, block=True, timeout=None):
+    def acquire(self, block: bool = True, timeout: "float | None" = None) -> bool:
         if self.kind == RECURSIVE and self._is_mine():
             self._held += 1
             return True
@@ -68,7 +71,7 @@ class SemLock:
         self._owner = threads.get_ident()
         return True
 
-    def release(self):
+    def release(self) -> None:
         if self.kind == RECURSIVE:
             if not self._is_mine():
                 raise AssertionError("attempt to release recursive lock not owned by thread")
@@ -80,33 +83,33 @@ class SemLock:
         self._held -= 1
         os.write(self.handle, b"x")
 
-    def __enter__(self):
+    def __enter__(self) -> bool:
         return self.acquire()
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.release()
 
-    def _count(self):
+    def _count(self) -> int:
         return self._held
 
-    def _is_mine(self):
+    def _is_mine(self) -> bool:
         return self._held > 0 and self._owner == threads.get_ident()
 
-    def _is_zero(self):
+    def _is_zero(self) -> bool:
         return not self._can_enter()
 
-    def _get_value(self):
+    def _get_value(self) -> int:
         size = array.array("i", [0])
         fcntl.ioctl(self.handle, termios.FIONREAD, size)
         return size[0]
 
-    def _after_fork(self):
+    def _after_fork(self) -> None:
         self._held = 0
 
 
-def sem_unlink(name):
+def sem_unlink(name: str) -> None:
     """_multiprocessing.sem_unlink."""
     os.unlink(_path(name))
 
 
-_multiprocessing.SemLock, _multiprocessing.sem_unlink = SemLock, sem_unlink
+patch(_multiprocessing, SemLock=SemLock, sem_unlink=sem_unlink)

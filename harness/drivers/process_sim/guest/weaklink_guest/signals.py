@@ -7,23 +7,30 @@ import sys
 
 from weaklink_guest import channel, clock, threads
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
 _HARMLESS = (signal.SIGCHLD, signal.SIGWINCH, signal.SIGCONT, signal.SIGURG)
 _kill, _getpid, _mask = os.kill, os.getpid, signal.pthread_sigmask
 _wakeup = -1
-_timer = (None, 0.0)  # when it rings, and seconds until it does so again
-_awaited = set()  # by sigwait: they are not handled
-_came = []  # of these
-_held = {}  # those that came while the main thread had blocked them
+_timer: "tuple[int | None, float]" = (
+    None,
+    0.0,
+)  # when it rings, and seconds until it does so again
+_awaited: set[int] = set()  # by sigwait: they are not handled
+_came: list[int] = []  # of these
+_held: dict[int, None] = {}  # those that came while the main thread had blocked them
 
 
-def _set_wakeup_fd(fd, *, warn_on_full_buffer=True):
+def _set_wakeup_fd(fd: int, *, warn_on_full_buffer: bool = True) -> int:
     """signal.set_wakeup_fd."""
     global _wakeup
     before, _wakeup = _wakeup, fd
     return before
 
 
-def _handle(number):
+def _handle(number: int) -> None:
     """Do in the main thread what the program wants done at a signal."""
     if number in _awaited:
         _came.append(number)
@@ -46,28 +53,28 @@ def _handle(number):
         _kill(_getpid(), number)
 
 
-def send(number):
+def send(number: int) -> None:
     """Have this process get a signal."""
     threads.signals.append(int(number))
     if threads.current is threads.main:
         threads.wait()
 
 
-def _release():
+def _release() -> None:
     """Have the signals come again that were held."""
     for number in list(_held):
         del _held[number]
         send(number)
 
 
-def _sigmask(how, mask):
+def _sigmask(how: int, mask: "Iterable[int]") -> "set[int | signal.Signals]":
     """signal.pthread_sigmask."""
     before = _mask(how, mask)
     _release()
     return before
 
 
-def _setitimer(which, seconds, interval=0.0):
+def _setitimer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
     """signal.setitimer; of its clocks there is one."""
     global _timer
     before = _getitimer()
@@ -77,7 +84,7 @@ def _setitimer(which, seconds, interval=0.0):
     return before
 
 
-def _ring(timer):
+def _ring(timer: "tuple[int | None, float]") -> None:
     """Ring, unless another timer has taken this one's place."""
     global _timer
     if threads.wait(lambda: _timer is not timer, timer[0]):
@@ -88,29 +95,29 @@ def _ring(timer):
         _setitimer(signal.ITIMER_REAL, timer[1], timer[1])
 
 
-def _getitimer(which=signal.ITIMER_REAL):
+def _getitimer(which: int = signal.ITIMER_REAL) -> tuple[float, float]:
     """signal.getitimer."""
     moment, interval = _timer
     return (moment - clock.now()) / clock.SECOND if moment else 0.0, interval
 
 
-def _alarm(seconds):
+def _alarm(seconds: int) -> int:
     """signal.alarm."""
     return -int(-_setitimer(signal.ITIMER_REAL, seconds)[0] // 1)
 
 
-def _pause():
+def _pause() -> None:
     """signal.pause."""
     handled = threads.handled
     threads.wait(lambda: threads.handled != handled)
 
 
-def _sigwait(awaited):
+def _sigwait(sigset: "Iterable[int]") -> "signal.Signals":
     """signal.sigwait."""
-    _awaited.update(awaited)
+    _awaited.update(sigset)
     _release()
     threads.wait(lambda: bool(_came))
-    _awaited.difference_update(awaited)
+    _awaited.difference_update(sigset)
     return signal.Signals(_came.pop(0))
 
 

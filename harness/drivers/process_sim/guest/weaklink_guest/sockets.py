@@ -13,6 +13,19 @@ import struct
 from collections import deque
 
 from weaklink_guest import channel, clock, threads
+from weaklink_guest.patching import patch
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+    from typing import Any
+
+    from _typeshed import ReadableBuffer, WriteableBuffer
+
+    from weaklink_guest import files  # It imports this module, and then sets this name.
+
+    Port = int | str | bytes  # Of a Unix socket: its absolute path, or its abstract name.
+    Address = tuple[Any, Port]  # Of a Unix socket, the first item is the path as it was given.
 
 _open, _close, _dup, _pair = os.open, os.close, os.dup, real.socketpair
 _Real, _dup2 = real.socket, os.dup2
@@ -23,21 +36,30 @@ IN, OUT, ERR, HUP, RDHUP = (
     select.POLLIN, select.POLLOUT, select.POLLERR, select.POLLHUP, select.EPOLLRDHUP,
 )  # fmt: skip
 
-files = None  # the module, which is imported after this one
-by_fd = {}  # not those of pairs
-closed = {}  # when each descriptor was last closed, by `closings`: epoll forgets it then
+by_fd: "dict[int, State]" = {}  # not those of pairs
+closed: dict[
+    int, int
+] = {}  # when each descriptor was last closed, by `closings`: epoll forgets it then
 closings = 0
-bound = {}  # by kind and port
-ends = {}  # of connections, by number
+bound: "dict[tuple[str, Port], State]" = {}  # by kind and port
+ends: "dict[int, State]" = {}  # of connections, by number
 _count = 0
 
 
 class State:
     """What descriptors stand for: of a connection its end, with what has come and was not read."""
 
-    def __init__(self, kind, family=real.AF_INET, local=None, peer=None, end=None):
+    def __init__(
+        self,
+        kind: str,
+        family: int = real.AF_INET,
+        local: "Address | None" = None,
+        peer: "Address | None" = None,
+        end: "int | None" = None,
+    ) -> None:
         self.kind, self.family, self.local, self.peer, self.end = kind, family, local, peer, end
-        self.data, self.packets = bytearray(), deque()
+        self.data = bytearray()
+        self.packets: deque[tuple[bytes, Address]] = deque()
         self.is_bound = self.is_connecting = False
         self.is_open = end is not None  # and neither reset nor ended from both sides
         self.is_over = self.is_shut = False  # nothing more is read, or sent
@@ -47,10 +69,10 @@ class State:
         self.knocks = 0  # connections that wait to be accepted
         self.sent = 0  # bytes that the other end has not read
         self.news = 0  # what has come: epoll tells of changes
-        self.options = {}
+        self.options: dict[tuple[int, int], int | bytes | None] = {}
         self.count = 1  # of descriptors
 
-    def bits(self):
+    def bits(self) -> int:
         """What can be done with it now, in poll's bits."""
         if self.kind == LISTENING:
             return IN if self.knocks else 0
@@ -67,27 +89,38 @@ class State:
             bits |= HUP
         return bits | (ERR if self.error else 0)
 
-    def place(self):
+    def place(self) -> "tuple[str, Port]":
         """Its kind and port."""
+        assert self.local is not None
         return DATAGRAM if self.kind == DATAGRAM else STREAM, self.local[1]
 
-    def frozen(self):
+    def frozen(self) -> tuple[object, ...]:
         """What another program needs to go on with it."""
         ends = self.local, self.peer, self.end
         return self.kind, int(self.family), *ends, self.is_bound, bytes(self.data), self.knocks
 
-    def can_read(self):
+    def can_read(self) -> bool:
         return bool(self.data or self.packets or self.is_over or self.error)
 
-    def can_write(self):
+    def can_write(self) -> bool:
         return not self.is_connecting and (self.sent < ROOM or self.is_shut or bool(self.error))
 
-    def take_error(self):
+    def take_error(self) -> int:
         error, self.error = self.error, 0
         return error
 
 
-def thaw(fd, kind, family, local, peer, end, is_bound, data, knocks):
+def thaw(
+    fd: int,
+    kind: str,
+    family: int,
+    local: "Address | None",
+    peer: "Address | None",
+    end: "int | None",
+    is_bound: bool,
+    data: bytes,
+    knocks: int,
+) -> None:
     """Go on with a descriptor of the program that has started this one."""
     state = by_fd[fd] = State(kind, family, local, peer, end)
     state.is_bound, state.data, state.knocks = is_bound, bytearray(data), knocks
@@ -97,7 +130,7 @@ def thaw(fd, kind, family, local, peer, end, is_bound, data, knocks):
         bound[state.place()] = state
 
 
-def descriptor(state):
+def descriptor(state: "State") -> int:
     """A new descriptor for it."""
     fd = _open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
     by_fd[fd] = state
@@ -107,71 +140,71 @@ def descriptor(state):
 # What comes from the world
 
 
-def _came(state, data):
+def _came(state: "State", data: bytes) -> None:
     state.data += data
 
 
-def _packet(port, source, data):
+def _packet(port: int, source: "Address", data: bytes) -> None:
     state = bound.get((DATAGRAM, port))
-    if state and state.peer in (None, tuple(source)):
-        state.packets.append((data, tuple(source)))
+    if state and state.peer in (None, source):
+        state.packets.append((data, source))
         state.news += 1
 
 
-def _unheard(port, target):
+def _unheard(port: int, target: int) -> None:
     """Nobody is at the port that a packet went to."""
     state = bound.get((DATAGRAM, port))
     if state and state.peer and state.peer[1] == target:
         state.error = errno.ECONNREFUSED
 
 
-def _knock(port):
+def _knock(port: "Port") -> None:
     state = bound.get((STREAM, port))
     if state:
         state.knocks += 1
         state.news += 1
 
 
-def _opened(state):
+def _opened(state: "State") -> None:
     state.is_connecting, state.is_open = False, True
 
 
-def _over(state, is_closed):
+def _over(state: "State", is_closed: bool) -> None:
     state.is_over = state.has_ended = True
     if is_closed and state.family == real.AF_UNIX:
         state.is_shut = True  # here, who sends knows at once that nobody reads
     state.is_open = not state.is_shut
 
 
-def _failed(state, error):
+def _failed(state: "State", error: int) -> None:
     if state.is_open or state.is_connecting:
         state.error = errno.EPIPE if state.has_ended else error
         state.is_over = state.is_shut = True
         state.is_connecting = state.is_open = False
 
 
-def _taken(state, size):
+def _taken(state: "State", size: int) -> None:
     state.sent -= size
 
 
 _sends = 0  # after so many more the process is killed; 0: never
 
 
-def _doom(sends):
+def _doom(sends: int) -> None:
     global _sends
     _sends = sends
 
 
-def _sent():
+def _sent() -> None:
     if _sends == 1:
         channel.doomed("after sending")
     _doom(max(0, _sends - 1))
 
 
-def _of_end(do):
+def _of_end(do: "Callable[..., None]") -> "Callable[..., None]":
     """Of a connection, unless it was closed meanwhile."""
 
-    def take(end, *details):
+    def take(end: int, *details: object) -> None:
         if end in ends:
             ends[end].news += 1
             do(ends[end], *details)
@@ -179,7 +212,7 @@ def _of_end(do):
     return take
 
 
-items = {  # by name: what is done with it
+items: "dict[str, Callable[..., object]]" = {  # by name: what is done with it
     "data": _of_end(_came),
     "open": _of_end(_opened),
     "over": _of_end(_over),
@@ -195,7 +228,7 @@ items = {  # by name: what is done with it
 }
 
 
-def take(item):
+def take(item: "tuple[Any, ...]") -> None:
     """Take an item from the world."""
     items[item[0]](*item[1:])
 
@@ -206,7 +239,7 @@ threads.take = take
 # Descriptors
 
 
-def close(fd):
+def close(fd: int) -> None:
     """os.close, of any."""
     global closings
     state = by_fd.pop(fd, None)
@@ -223,7 +256,7 @@ def close(fd):
     free(state)
 
 
-def free(state):
+def free(state: "State") -> None:
     """Give its port back, if it has one."""
     if state.is_bound:
         state.is_bound = False
@@ -232,7 +265,7 @@ def free(state):
         channel.outbox.append(("free", *state.place()))
 
 
-def dup(fd):
+def dup(fd: int) -> int:
     """os.dup, of any."""
     copy = _dup(fd)
     if fd in by_fd:
@@ -241,30 +274,29 @@ def dup(fd):
     return copy
 
 
-def dup2(fd, copy, inheritable=True):
+def dup2(fd: int, fd2: int, inheritable: bool = True) -> int:
     """os.dup2, of any."""
-    if copy != fd:
-        if copy in by_fd:
-            close(copy)
-        _dup2(fd, copy, inheritable)
+    if fd2 != fd:
+        if fd2 in by_fd:
+            close(fd2)
+        _dup2(fd, fd2, inheritable)
         if fd in by_fd:
-            by_fd[copy] = by_fd[fd]
+            by_fd[fd2] = by_fd[fd]
             by_fd[fd].count += 1
-    return copy
+    return fd2
 
 
 LINGER = real.SOL_SOCKET, real.SO_LINGER
 NO_TIME = struct.pack("ii", 1, 0)
-os.close = real.close = close
-os.dup = real.dup = dup
-os.dup2 = dup2
+os.close, os.dup, os.dup2 = close, dup, dup2
+patch(real, close=close, dup=dup)
 
 
-def address_of(name):
+def address_of(name: "str | bytes | None") -> str:
     """The address of a host. 127.0.0.1 is every host's own, and leads to whoever else listens at a
     port that it does not use itself: see the world."""
     name = name.decode() if isinstance(name, bytes) else name
-    if name in (None, "", "localhost", "0.0.0.0", "::", "::1") or name.startswith("127."):
+    if not name or name in ("localhost", "0.0.0.0", "::", "::1") or name.startswith("127."):
         return "127.0.0.1"
     name = channel.me["names"].get(name, name)
     if name.replace(".", "").isdigit() or name == "<broadcast>":
@@ -274,7 +306,7 @@ def address_of(name):
     raise real.gaierror(real.EAI_NONAME, what)
 
 
-def target_of(address):
+def target_of(address: "Address") -> tuple[str, int]:
     """The address and the port that a program wants to reach. Raises OSError where that is
     outside."""
     host, port = address_of(address[0]), int(address[1])
@@ -286,7 +318,7 @@ def target_of(address):
     raise OSError(errno.ENETUNREACH, what)
 
 
-def _error(number):
+def _error(number: int) -> OSError:
     return OSError(number, os.strerror(number))
 
 
@@ -299,10 +331,16 @@ class Socket:
     proto = property(lambda self: self._proto)
     timeout = property(lambda self: self._timeout)
 
-    def __init__(self, family=-1, type=-1, proto=-1, fileno=None):
+    def __init__(
+        self,
+        family: "int | None" = -1,
+        type: "int | None" = -1,
+        proto: "int | None" = -1,
+        fileno: "int | None" = None,
+    ) -> None:
         self._fd = -1
-        family = real.AF_INET if family in (-1, None) else int(family)
-        type = real.SOCK_STREAM if type in (-1, None) else int(type)
+        family = real.AF_INET if family is None or family == -1 else int(family)
+        type = real.SOCK_STREAM if type is None or type == -1 else int(type)
         if fileno is not None:
             if fileno not in by_fd and not stat.S_ISSOCK(os.fstat(fileno).st_mode):
                 raise _error(errno.ENOTSOCK)
@@ -315,7 +353,7 @@ class Socket:
         if family not in (real.AF_INET, real.AF_UNIX):
             raise _error(errno.EAFNOSUPPORT)
         self._family, self._type = family, type & 0xF
-        self._proto = 0 if proto in (-1, None) else proto
+        self._proto = 0 if proto is None or proto == -1 else proto
         self._timeout = 0.0 if type & real.SOCK_NONBLOCK else real.getdefaulttimeout()
         if fileno is None:
             kind = DATAGRAM if self._type == real.SOCK_DGRAM else STREAM
@@ -323,23 +361,23 @@ class Socket:
             fileno = descriptor(self._state)
         self._fd = fileno
 
-    def fileno(self):
+    def fileno(self) -> int:
         return self._fd
 
-    def detach(self):
+    def detach(self) -> int:
         fd, self._fd = self._fd, -1
         return fd
 
-    def close(self):
+    def close(self) -> None:
         fd, self._fd = self._fd, -1
         if fd >= 0:
             close(fd)
 
-    def __del__(self):
+    def __del__(self) -> None:
         if self._fd >= 0:  # else a subclass may not have been set up
             self.close()
 
-    def _get(self):
+    def _get(self) -> "State":
         """What it stands for. Raises OSError where it is closed."""
         if self._fd < 0:
             raise _error(errno.EBADF)
@@ -347,7 +385,7 @@ class Socket:
 
     # Options
 
-    def settimeout(self, timeout):
+    def settimeout(self, timeout: "float | None") -> None:
         if timeout is not None and timeout < 0:
             raise ValueError("Timeout value out of range")
         self._get()
@@ -355,19 +393,21 @@ class Socket:
         if timeout is None or self._state.kind == PAIR:
             os.set_blocking(self._fd, timeout is None)
 
-    def gettimeout(self):
+    def gettimeout(self) -> "float | None":
         return self._timeout
 
-    def setblocking(self, is_blocking):
+    def setblocking(self, is_blocking: bool) -> None:
         self.settimeout(None if is_blocking else 0.0)
 
-    def getblocking(self):
+    def getblocking(self) -> bool:
         return self._timeout != 0
 
-    def setsockopt(self, level, option, value, size=None):
+    def setsockopt(
+        self, level: int, option: int, value: "int | bytes | None", size: "int | None" = None
+    ) -> None:
         self._get().options[level, option] = value
 
-    def getsockopt(self, level, option, size=None):
+    def getsockopt(self, level: int, option: int, size: "int | None" = None) -> "int | bytes":
         state = self._get()
         if level == real.SOL_SOCKET and option == real.SO_ERROR:
             return state.take_error()
@@ -375,14 +415,14 @@ class Socket:
             return self._type
         if level == real.SOL_SOCKET and option == real.SO_ACCEPTCONN:
             return int(state.kind == LISTENING)
-        if (level, option) in state.options:
-            return state.options[level, option]
+        if (value := state.options.get((level, option))) is not None:
+            return value
         is_buffer = level == real.SOL_SOCKET and option in (real.SO_RCVBUF, real.SO_SNDBUF)
         return bytes(size) if size else ROOM if is_buffer else 0
 
     # Waiting
 
-    def _await(self, ready, code=errno.EAGAIN):
+    def _await(self, ready: "Callable[[], object]", code: int = errno.EAGAIN) -> None:
         """Wait as the socket's timeout says. Raises OSError with this code where it waits for
         nothing."""
         if ready():
@@ -393,17 +433,18 @@ class Socket:
         elif not threads.wait(ready, clock.after(self._timeout)):
             raise real.timeout("timed out")
 
-    def _check(self):
+    def _check(self) -> None:
         error = self._state.take_error()
         if error:
             raise _error(error)
 
     # Names
 
-    def bind(self, address):
+    def bind(self, address: "Any") -> None:
         state = self._get()
         if state.local:
             raise _error(errno.EINVAL)
+        port: Port | None
         if self._family == real.AF_UNIX:
             host, port = address, _path(address)
             if isinstance(port, str):
@@ -423,13 +464,13 @@ class Socket:
         state.is_bound = True
         bound[state.place()] = state
 
-    def getsockname(self):
+    def getsockname(self) -> "Any":
         local = self._get().local
         if self._family == real.AF_UNIX:
             return local[0] if local else ""
         return local or ("0.0.0.0", 0)
 
-    def getpeername(self):
+    def getpeername(self) -> "Any":
         state = self._get()
         if not state.peer or (state.kind == STREAM and not state.is_open):
             raise _error(errno.ENOTCONN)
@@ -437,7 +478,7 @@ class Socket:
 
     # Connections
 
-    def listen(self, backlog=128):
+    def listen(self, backlog: int = 128) -> None:
         state = self._get()
         if state.kind == DATAGRAM:
             raise _error(errno.EOPNOTSUPP)
@@ -445,25 +486,26 @@ class Socket:
             raise _error(errno.EINVAL)
         if not state.local:
             self.bind(("", 0))
-        channel.outbox.append(("listen", state.local[1], max(0, int(backlog))))
+        channel.outbox.append(("listen", state.place()[1], max(0, int(backlog))))
         state.kind = LISTENING
 
-    def _accept(self):
+    def _accept(self) -> "tuple[int, Any]":
         state = self._get()
         while True:
             self._await(lambda: state.knocks or state.kind != LISTENING)
             if state.kind != LISTENING:
                 raise _error(errno.EINVAL)
             state.knocks -= 1
-            found = channel.ask("accept", state.local[1])
+            found = channel.ask("accept", state.place()[1])
             if found:  # else another process has it
                 end, peer = found
                 peer = tuple(peer)
                 ends[end] = State(STREAM, self._family, state.local, peer, end)
                 return descriptor(ends[end]), peer[0] if self._family == real.AF_UNIX else peer
 
-    def connect(self, address):
+    def connect(self, address: "Any") -> None:
         state = self._get()
+        target: Address
         if self._family == real.AF_UNIX:
             target = (address, _path(address))
             if isinstance(target[1], str):
@@ -486,13 +528,14 @@ class Socket:
         self._await(lambda: not state.is_connecting, errno.EINPROGRESS)
         state.is_told = True
         if not state.is_open:  # it may be tried again
-            ends.pop(state.end, None)
+            if state.end is not None:
+                ends.pop(state.end, None)
             channel.outbox.append(("close", state.end))
             error, state.end = state.take_error() or errno.ECONNABORTED, None
             state.is_over = state.is_shut = False
             raise _error(error)
 
-    def _knock(self, target):
+    def _knock(self, target: "Address") -> None:
         global _count
         state = self._state
         if self._family == real.AF_UNIX:
@@ -507,14 +550,14 @@ class Socket:
         ends[state.end] = state
         channel.outbox.append(("connect", state.end, local, there))
 
-    def connect_ex(self, address):
+    def connect_ex(self, address: "Any") -> int:
         try:
             self.connect(address)
         except OSError as error:
             return error.errno or errno.EAGAIN
         return 0
 
-    def shutdown(self, how):
+    def shutdown(self, how: int) -> None:
         state = self._get()
         if state.kind == PAIR:
             it = _Real(fileno=self._fd)
@@ -538,7 +581,7 @@ class Socket:
 
     # Data
 
-    def _readable(self, size, flags):
+    def _readable(self, size: int, flags: int) -> None:
         """Wait until there is something to read, or the end."""
         state = self._get()
         if state.kind == LISTENING or (state.kind == STREAM and state.end is None):
@@ -549,7 +592,7 @@ class Socket:
         if flags & real.MSG_WAITALL and state.kind == STREAM:
             self._await(lambda: len(state.data) >= size or state.is_over or state.error)
 
-    def recv(self, size, flags=0):
+    def recv(self, size: int, flags: int = 0) -> bytes:
         state = self._get()
         if state.kind == DATAGRAM:
             return self.recvfrom(size, flags)[0]
@@ -565,13 +608,13 @@ class Socket:
             channel.outbox.append(("took", state.end, len(data)))
         return data
 
-    def recv_into(self, buffer, size=0, flags=0):
+    def recv_into(self, buffer: "WriteableBuffer", nbytes: int = 0, flags: int = 0) -> int:
         view = memoryview(buffer).cast("B")
-        data = self.recv(size or len(view), flags)
+        data = self.recv(nbytes or len(view), flags)
         view[: len(data)] = data
         return len(data)
 
-    def recvfrom(self, size, flags=0):
+    def recvfrom(self, size: int, flags: int = 0) -> "tuple[bytes, Address | None]":
         state = self._get()
         if state.kind != DATAGRAM:
             return self.recv(size, flags), None
@@ -582,20 +625,27 @@ class Socket:
             state.packets.popleft()
         return data[:size], source
 
-    def recvfrom_into(self, buffer, size=0, flags=0):
-        data, source = self.recvfrom(size or len(buffer), flags)
-        memoryview(buffer).cast("B")[: len(data)] = data
+    def recvfrom_into(
+        self, buffer: "WriteableBuffer", nbytes: int = 0, flags: int = 0
+    ) -> "tuple[int, Address | None]":
+        view = memoryview(buffer).cast("B")
+        data, source = self.recvfrom(nbytes or len(view), flags)
+        view[: len(data)] = data
         return len(data), source
 
-    def recvmsg(self, size, ancillary=0, flags=0):
+    def recvmsg(
+        self, size: int, ancillary: int = 0, flags: int = 0
+    ) -> "tuple[bytes, list[object], int, Address | None]":
         data, source = self.recvfrom(size, flags)
         return data, [], 0, source
 
-    def recvmsg_into(self, buffers, ancillary=0, flags=0):
-        size, source = self.recvfrom_into(buffers[0], 0, flags)  # less than there is room for
+    def recvmsg_into(
+        self, buffers: "Iterable[WriteableBuffer]", ancillary: int = 0, flags: int = 0
+    ) -> "tuple[int, list[object], int, Address | None]":
+        size, source = self.recvfrom_into(next(iter(buffers)), 0, flags)  # A short read is legal.
         return size, [], 0, source
 
-    def send(self, data, flags=0):
+    def send(self, data: "ReadableBuffer", flags: int = 0) -> int:
         state = self._get()
         if state.kind == DATAGRAM:
             return self.sendto(data, state.peer)
@@ -608,7 +658,7 @@ class Socket:
             raise _error(errno.EPIPE)
         return self._push(bytes(memoryview(data).cast("B")[:ROOM]))
 
-    def _push(self, data):
+    def _push(self, data: bytes) -> int:
         """Send all of it, whether there is room or not."""
         state = self._get()
         if state.kind == PAIR:
@@ -619,49 +669,65 @@ class Socket:
             _sent()
         return len(data)
 
-    def sendall(self, data, flags=0):
-        data = memoryview(data).cast("B")
-        until = clock.after(self._timeout)
-        while data:
-            data = data[self.send(data, flags) :]
-            if data and self._timeout and until <= clock.now():
+    def sendall(self, data: "ReadableBuffer", flags: int = 0) -> None:
+        rest = memoryview(data).cast("B")
+        until = clock.after(self._timeout or None)
+        while rest:
+            rest = rest[self.send(rest, flags) :]
+            if rest and until is not None and until <= clock.now():
                 raise real.timeout("timed out")
 
-    def sendmsg(self, buffers, ancillary=(), flags=0, address=None):
+    def sendmsg(
+        self,
+        buffers: "Iterable[ReadableBuffer]",
+        ancillary: "Sequence[object]" = (),
+        flags: int = 0,
+        address: "Address | None" = None,
+    ) -> int:
         if ancillary:
             raise OSError(errno.ENOTSUP, "descriptors cannot be sent in a simulated world")
         data = b"".join(buffers)
         return self.send(data) if address is None else self.sendto(data, address)
 
-    def sendto(self, data, *rest):
+    def sendto(self, data: "ReadableBuffer", *rest: "Any") -> int:
         state, address = self._get(), rest[-1]
         if state.kind != DATAGRAM:
             return self.send(data)
         self._check()
         if address is None:
             raise _error(errno.EDESTADDRREQ)
-        if len(data) > LARGEST:
+        packet = bytes(memoryview(data))
+        if len(packet) > LARGEST:
             raise _error(errno.EMSGSIZE)
         if not state.local:
             self.bind(("", 0))
-        channel.outbox.append(("packet", state.local[1], target_of(address), bytes(data)))
-        return len(data)
+        channel.outbox.append(("packet", state.place()[1], target_of(address), packet))
+        return len(packet)
 
 
-def _path(address):
+def _path(address: "str | bytes") -> "str | bytes":
     """A path, of which `address` may be a part. Names that begin with a zero are no files."""
     path = os.fsdecode(address)
     return path.encode() if path.startswith("\0") else os.path.abspath(path)
 
 
-def socketpair(family=None, type=real.SOCK_STREAM, proto=0):
+def socketpair(
+    family: "int | None" = None, type: int = real.SOCK_STREAM, proto: int = 0
+) -> "tuple[Socket, ...]":
     """_socket.socketpair."""
     return tuple(
         Socket(real.AF_UNIX, type, proto, it.detach()) for it in _pair(real.AF_UNIX, type & 0xF)
     )
 
 
-def getaddrinfo(host, port, family=0, type=0, proto=0, flags=0):
+def getaddrinfo(
+    host: "str | bytes | None",
+    port: "str | bytes | int | None",
+    family: int = 0,
+    type: int = 0,
+    proto: int = 0,
+    flags: int = 0,
+) -> list[tuple[int, int, int, str, tuple[str, int]]]:
     """_socket.getaddrinfo: every name has one address, and none of IPv6."""
     if family == real.AF_INET6:
         raise real.gaierror(real.EAI_NONAME, "Name or service not known")
@@ -677,10 +743,10 @@ def getaddrinfo(host, port, family=0, type=0, proto=0, flags=0):
     ]
 
 
-real.socket = real.SocketType = Socket
-real.socketpair, real.getaddrinfo, real.has_ipv6 = socketpair, getaddrinfo, False
+patch(real, socket=Socket, SocketType=Socket, socketpair=socketpair)
+patch(real, getaddrinfo=getaddrinfo, has_ipv6=False)
 real.gethostname = lambda: channel.me["host"]
 real.gethostbyname = address_of
 real.gethostbyname_ex = lambda host: (host, [], [address_of(host)])
 real.gethostbyaddr = lambda host: (host, [], [address_of(host)])
-real.getnameinfo = lambda address, flags: (address[0], str(address[1]))
+real.getnameinfo = lambda address, flags: (str(address[0]), str(address[1]))

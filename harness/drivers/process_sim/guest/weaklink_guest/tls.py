@@ -6,6 +6,20 @@ import sys
 import weakref
 
 from weaklink_guest import channel, clock
+from weaklink_guest.patching import patch
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from ssl import SSLContext, SSLSession, SSLSocket
+    from types import ModuleType
+    from typing import Any, TypeVar
+
+    from _typeshed import ReadableBuffer
+
+    from weaklink_guest import sockets
+
+    T = TypeVar("T")
 
 
 class _Method(ctypes.Structure):
@@ -23,7 +37,7 @@ class _Method(ctypes.Structure):
     ]
 
 
-def _fill(into, size):
+def _fill(into: int, size: int) -> int:
     ctypes.memmove(into, clock.system.getrandbits(size * 8).to_bytes(size, "little"), size)
     return 1
 
@@ -36,7 +50,16 @@ class _Layer:
     """What SSLContext._wrap_socket returns, made of a simulated socket and of what _wrap_bio
     returns."""
 
-    def __init__(self, ssl, context, sock, server_side, name, owner, session):
+    def __init__(
+        self,
+        ssl: "Any",
+        context: "Any",
+        sock: "SSLSocket",
+        server_side: bool,
+        name: "str | None",
+        owner: "SSLSocket | None",
+        session: "SSLSession | None",
+    ) -> None:
         self._ssl, self._sock = ssl, weakref.ref(sock)
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context._wrap_bio(
@@ -48,27 +71,29 @@ class _Layer:
             session=session,
         )
 
-    def __getattr__(self, name):
+    def __getattr__(self, name: str) -> "Any":
         return getattr(self._tls, name)
 
     @property
-    def context(self):
+    def context(self) -> "Any":
         return self._tls.context
 
     @context.setter
-    def context(self, context):
+    def context(self, context: "Any") -> None:
         self._tls.context = context
 
     @property
-    def _below(self):
+    def _below(self) -> "sockets.Socket":
         """The socket, without what it encrypts."""
-        return super(self._ssl.SSLSocket, self._sock())
+        plain: Any = super(self._ssl.SSLSocket, self._sock())
+        below: sockets.Socket = plain
+        return below
 
-    def _flush(self):
+    def _flush(self) -> None:
         if self._out.pending:
             self._below._push(self._out.read())
 
-    def _do(self, call, *args):
+    def _do(self, call: "Callable[..., T]", *args: object) -> "T":
         """Call OpenSSL until it is content with what has come."""
         while True:
             try:
@@ -87,21 +112,22 @@ class _Layer:
             finally:
                 self._flush()
 
-    def do_handshake(self):
-        return self._do(self._tls.do_handshake)
+    def do_handshake(self) -> None:
+        self._do(self._tls.do_handshake)
 
-    def read(self, *args):
+    def read(self, *args: object) -> "Any":
         return self._do(self._tls.read, *args)
 
-    def write(self, data):
+    def write(self, data: "ReadableBuffer") -> int:
         try:
             self._below.send(b"")  # waits for room, or says that there is none
         except BlockingIOError:
             what = "The operation did not complete (write)"
             raise self._ssl.SSLWantWriteError(self._ssl.SSL_ERROR_WANT_WRITE, what) from None
-        return self._do(self._tls.write, data)
+        written: int = self._do(self._tls.write, data)
+        return written
 
-    def shutdown(self):
+    def shutdown(self) -> "SSLSocket | None":
         try:
             self._do(self._tls.shutdown)
         except self._ssl.SSLError:
@@ -109,7 +135,7 @@ class _Layer:
         return self._sock()
 
 
-def change(ssl):
+def change(ssl: "ModuleType") -> None:
     """Change the module `ssl`."""
     library = ctypes.CDLL(getattr(sys.modules["_ssl"], "__file__", None))
     if hasattr(library, "RAND_set_rand_method"):
@@ -117,12 +143,26 @@ def change(ssl):
     else:
         channel.note("the TLS of this Python has chance of its own, and runs differ")
 
-    def wrap(self, sock, server_side, server_hostname=None, *, owner=None, session=None):
+    def wrap(
+        self: "SSLContext",
+        sock: "SSLSocket",
+        server_side: bool,
+        server_hostname: "str | None" = None,
+        *,
+        owner: "SSLSocket | None" = None,
+        session: "SSLSession | None" = None,
+    ) -> "_Layer":
         return _Layer(ssl, self, sock, server_side, server_hostname, owner, session)
 
-    def wrap_bio(self, *args, server_side=False, _wrap_bio=ssl.SSLContext._wrap_bio, **kwargs):
+    def wrap_bio(
+        self: "SSLContext",
+        *args: object,
+        server_side: bool = False,
+        _wrap_bio: "Callable[..., object]" = ssl.SSLContext._wrap_bio,
+        **kwargs: object,
+    ) -> object:
         if server_side:
             self.options |= ssl.OP_NO_TICKET  # in tickets is the time of C, which may be real
         return _wrap_bio(self, *args, server_side=server_side, **kwargs)
 
-    ssl.SSLContext._wrap_socket, ssl.SSLContext._wrap_bio = wrap, wrap_bio
+    patch(ssl.SSLContext, _wrap_socket=wrap, _wrap_bio=wrap_bio)
