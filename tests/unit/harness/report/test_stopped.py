@@ -60,7 +60,7 @@ def test_list_of_runs_has_it_for_the_reason(tmp_path: Path) -> None:
 def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped() -> None:
     whole = {**RESULTS, "invariants": Judged(Verdict.VALID, Verdict.VALID)}
     assert verdicts("craq", whole, 2) == "craq: linearizable, as expected; faults-applied unknown"
-    assert reasons(whole) == [f"faults: {NOT_HEALED}"]
+    assert reasons(whole) == [f"faults-applied: {NOT_HEALED}"]
     assert heading(whole) == f'No verdict from the check "faults-applied": {NOT_HEALED}'
 
 
