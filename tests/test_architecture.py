@@ -23,6 +23,7 @@ IO_BOUNDARY = (
     "weaklink.checker.linearizability.dispatch.workers",
     "weaklink.checker.linearizability.online_process",
     "weaklink.harness.api",
+    "weaklink.harness.base.log_patterns",
     "weaklink.harness.cli",
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.process_sim",

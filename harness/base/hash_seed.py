@@ -2,8 +2,8 @@
 
 Python hashes strings with a random seed, so a user's protocol that iterates over a set of them
 would do something else in each process. The seed can only be set when Python starts. So every
-process that runs plans starts with PYTHONHASHSEED=0, whatever the user has set. Live nodes get the
-user's own value, as they would in production.
+process that runs plans starts with PYTHONHASHSEED=0, whatever the user has set. Live nodes do not
+inherit it, so their order is random, as it would be in production.
 """
 
 from __future__ import annotations

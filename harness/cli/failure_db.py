@@ -22,6 +22,7 @@ from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.store import campaign_stats
+from weaklink.harness.store.ownership import FAILURE_DATABASE, check_replaceable
 from weaklink.harness.store.run_directory import (
     PLAN,
     SHRUNK,
@@ -236,9 +237,11 @@ def forget(results: Path, now: datetime) -> None:
 
 
 def _load(path: Path) -> dict[str, Failure]:
-    """The failures that earlier campaigns saw; none where the file is missing or no longer ours."""
+    """The failures that earlier campaigns saw; none where the file is missing or damaged. Raises
+    ForeignFileError if Weaklink did not write it."""
     if not path.exists():
         return {}
+    check_replaceable(path, FAILURE_DATABASE)
     try:
         return decoded(path, dict[str, Failure])
     except UserError as error:

@@ -13,6 +13,10 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
 
+from weaklink.harness.base.log import log_command
+from weaklink.harness.drivers.live.hosts.child_env import child_environment, private_home
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+
 LIMIT = 5.0  # seconds; some start instead of saying anything
 OPTION = re.compile(r"(?<![\w-])(--?[A-Za-z][\w-]*)")
 LISTENING = ("port", "listen", "bind", "addr", "address")  # the most telling first
@@ -23,13 +27,16 @@ def manual(command: Sequence[str]) -> str:
     """What the program says of itself when it is asked; "" where it does not."""
     words = [*itertools.takewhile(lambda word: not word.startswith("-"), command), "--help"]
     words = [word for word in words if "{" not in word]
-    with tempfile.TemporaryFile() as said:  # a pipe would wait for all whom it has started
+    log_command("local", words)
+    # A file, because a pipe would stay open as long as any descendant lives.
+    with tempfile.TemporaryFile() as said, ScratchDirectory() as home:
         try:
             process = subprocess.Popen(
                 words,
                 stdin=subprocess.DEVNULL,
                 stdout=said,
                 stderr=said,
+                env=child_environment(words, private_home(str(home))),
                 start_new_session=True,
             )
         except OSError:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import io
+import logging
 import os
 import signal
 import sys
@@ -19,17 +20,19 @@ import typer
 
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD, EXIT_USAGE
+from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr
+from weaklink.harness.cli.global_options import add_verbosity_options, print_version
 
 # Errors that are no bug of ours.
 OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # Commands that may simulate code of the user's own.
 SIMULATING = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay"})
+COMPLETION_VARIABLE = "_WEAKLINK_COMPLETE"  # set by the completion script of the shell
 
 app = typer.Typer(
     name="weaklink",
     help="Break replicated systems, record what clients saw, judge it, draw it.",
     no_args_is_help=True,
-    add_completion=False,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
@@ -79,6 +82,18 @@ Cluster = Annotated[
     ),
 ]
 JUnit = Annotated[Path | None, typer.Option("--junit", help="write JUnit XML for CI")]
+
+
+@app.callback()
+def _global_options(
+    version: Annotated[
+        bool,
+        typer.Option(
+            "--version", help="Show the version and exit.", callback=print_version, is_eager=True
+        ),
+    ] = False,
+) -> None:
+    """Declare the options that come before a command's name."""
 
 
 @app.command()
@@ -654,12 +669,16 @@ _UsageError: Any = typer.BadParameter.__mro__[2]
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command; its exit code. Every kind of failure ends here."""
-    if arguments is None and not SIMULATING.isdisjoint(sys.argv[1:2]):
+    name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
+    if arguments is None and name in SIMULATING:
         hash_seed.start_again()
-    before = _listen()
+    before, log_level = _listen(), LOGGER.level
     try:
         return _run(arguments)
     finally:
+        if LOGGER.level != log_level:
+            log_to_stderr(logging.NOTSET)
+            LOGGER.setLevel(log_level)
         for number, handler in before.items():
             signal.signal(number, handler)
 
@@ -685,8 +704,17 @@ def _run(arguments: Sequence[str] | None) -> int:
         _ask_for_surroundings()
         # Not `app(...)`, which turns Ctrl-C into a bare exit code and loses what was kept.
         command = get_command(app)
+        add_verbosity_options(command)
+        if instruction := os.environ.get(COMPLETION_VARIABLE):
+            from typer.completion import shell_complete
+
+            return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
         words = list(sys.argv[1:] if arguments is None else arguments)
-        with command.make_context("weaklink", words) as context:
+        try:
+            context = command.make_context("weaklink", words)
+        except SystemExit as end:  # Typer's completion options end this way
+            return int(end.code or 0)
+        with context:
             from weaklink.checker.base.budget import tell_compiling
             from weaklink.harness.cli.terminal import print_plan_warnings
 
@@ -740,7 +768,7 @@ def _ask_for_surroundings() -> None:
 @cache
 def _say_compiling(is_on: bool) -> None:
     """Compiling is no time of any check, but the user waits: up to half a minute, once."""
-    if is_on and sys.stderr.isatty():
+    if is_on and sys.stderr.isatty() and not is_quiet():
         _say("compiling the checker's kernels, once on this machine ...", 0)
 
 
@@ -770,7 +798,7 @@ def _broke(error: BaseException) -> str:
     """A bug of ours: one line here, everything in weaklink.log."""
     from weaklink.harness.cli.terminal import one_line, write_traceback
 
-    log = write_traceback(Path("results") if Path("results").is_dir() else Path())
+    log = write_traceback(Path("results"))
     where = f" (all of it: {log})" if log else ""
     return f"weaklink broke: {one_line(error)}{where}"
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import io
 import sys
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, TextIO
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
@@ -70,9 +72,13 @@ class Tally:
 def progress(plan: Plan, label: str, out: TextIO | None = None) -> Lines | Bar:
     """Shows how one run goes: a bar where `out` (standard error) is a terminal, else lines. `with`
     it, and give the driver `update`."""
-    out, label = out or sys.stderr, clean(label)
+    out, label = out or _default_stream(), clean(label)
     total = plan.time_limit + plan.recovery_time
     return Bar(label, total) if out.isatty() else Lines(label, total, out)
+
+
+def _default_stream() -> TextIO:
+    return io.StringIO() if is_quiet() else sys.stderr
 
 
 class Lines:
@@ -133,7 +139,7 @@ class Bar:
 def counted(label: str, what: str, out: TextIO | None = None) -> CountLines | CountBar:
     """Shows how many of something are done ("keys decided"), of how many: a bar where `out`
     (standard error) is a terminal, else a line every few seconds. `with` it, and tell `update`."""
-    out, label = out or sys.stderr, clean(label)
+    out, label = out or _default_stream(), clean(label)
     return CountBar(label, what) if out.isatty() else CountLines(label, what, out)
 
 

@@ -14,6 +14,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_WRONG,
     worst_across,
 )
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Verdict, quoted
 from weaklink.harness.history.assertions import Reached, add, unseen
@@ -188,7 +189,9 @@ def never_seen(*runs: Mapping[str, Reached]) -> list[str]:
 
 
 def say_run(outcome: RunResult, plan: Plan) -> None:
-    """Say a run's paragraph, its verdict in colour."""
+    """Say a run's paragraph, its verdict in colour. With -q, a run that passes is left out."""
+    if is_quiet() and outcome.exit == EXIT_OK:
+        return
     say(paragraph(outcome, plan), colour=_COLOURS[outcome.exit])
 
 

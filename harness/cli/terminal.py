@@ -18,6 +18,7 @@ import typer
 
 from weaklink.harness.base.errors import PlanDeprecationWarning, UserError, raised_at, shortened
 from weaklink.harness.base.file_names import LOG
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.history.formatting import visible
 from weaklink.harness.store.run_directory import ask_inside
 
@@ -49,6 +50,12 @@ def print_plan_warnings() -> Iterator[None]:
     with warnings.catch_warnings(action="always", category=PlanDeprecationWarning):
         warnings.showwarning = show
         yield
+
+
+def say_progress(text: str, *, err: bool = False) -> None:
+    """Say what a command is doing, unless -q was given."""
+    if not is_quiet():
+        say(text, err=err)
 
 
 def say_json(value: Any) -> None:

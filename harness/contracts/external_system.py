@@ -24,6 +24,7 @@ from msgspec import UNSET, DecodeError, Struct, field, json
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import WeaklinkError, raised_at
+from weaklink.harness.base.log import register_secret
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.properties import Promise
@@ -116,7 +117,9 @@ class LaunchSpec(Struct, frozen=True):
 def secret() -> str:
     """The password of all databases that this process starts; the same for a node that is started
     with other options as for those before it."""
-    return secrets.token_hex(16)
+    password = secrets.token_hex(16)
+    register_secret(password)
+    return password
 
 
 def error_text(error: BaseException) -> str:

@@ -16,6 +16,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.errors import nearest, shortened
+from weaklink.harness.base.log_patterns import LogPattern
 from weaklink.harness.base.options import (
     Duration,
     OptionCode,
@@ -248,6 +249,7 @@ class Awaited:
         self._times = Counter[tuple[str, str]]()  # of each type, where a fault waits for rare ones
         self._heard: dict[NodeId, str] = {}  # the type of the last message that each node received
         self._unfinished: dict[NodeId, bytes] = {}  # the last line of each log
+        self._patterns: dict[str, LogPattern] = {}
 
     def has(self, *verbs: str) -> bool:
         """Whether a fault waits for a moment with one of these verbs."""
@@ -288,13 +290,16 @@ class Awaited:
                 self._tell(node, moment, f"{verb} {shortened(path, LONGEST)}")
 
     def log(self, node: NodeId, more: bytes) -> None:
-        """A node's log has grown by these bytes. Only whole lines count."""
+        """A node's log has grown by these bytes. Only whole lines count. Raises PatternTimeout."""
         *lines, rest = (self._unfinished.get(node, b"") + more).split(b"\n")
         self._unfinished[node] = rest[:LINE]
         for moment, _, pattern in self._with((LOGS,)):
-            found = (re.search(pattern, line.decode(errors="replace")) for line in lines)
-            if match := next(filter(None, found), None):
-                self._tell(node, moment, f"logs {shortened(match[0], LONGEST)!r}")
+            if pattern not in self._patterns:
+                self._patterns[pattern] = LogPattern(pattern)
+            search = self._patterns[pattern].search
+            found = (search(line.decode(errors="replace")) for line in lines)
+            if (match := next((text for text in found if text is not None), None)) is not None:
+                self._tell(node, moment, f"logs {shortened(match, LONGEST)!r}")
 
     def _with(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
         for moment in self._moments:

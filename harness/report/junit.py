@@ -11,6 +11,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WORDS, EXIT_WRONG
 from weaklink.harness.report.warnings import cause_in, first_things_first
+from weaklink.harness.store.ownership import JUNIT_REPORT, check_replaceable
 from weaklink.harness.store.run_result import RunResult
 
 # What XML 1.0 cannot hold, even escaped.
@@ -22,8 +23,9 @@ def write(path: Path, outcomes: Sequence[RunResult], excused: Collection[int] = 
     a broken harness are errors of two types, so that the three are never confused. Those of
     `excused` exit codes were skipped.
 
-    Raises UserError where the file cannot be written.
+    Raises UserError where the file cannot be written, or exists and is not Weaklink's report.
     """
+    check_replaceable(path, JUNIT_REPORT)
     top = xml.Element("testsuites", _counts(outcomes, excused), name="weaklink")
     for plan, runs in _by_plan(outcomes).items():
         suite = xml.SubElement(top, "testsuite", _counts(runs, excused), name=plan)

@@ -7,7 +7,6 @@ it.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
@@ -17,6 +16,7 @@ from msgspec.structs import asdict
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError, shortened
+from weaklink.harness.base.log_patterns import LogPattern, PatternTimeout
 from weaklink.harness.contracts.driver import Command, Steps
 from weaklink.harness.history.assertions import FILES, Assertion, assertion_in
 from weaklink.harness.history.node_state import NodeId
@@ -108,10 +108,19 @@ def logged(folder: Path, node: NodeId, rule: Logs, count: int | None = None) -> 
     except UserError as error:
         yield seen(LOGGED, None, node=node, error=str(error))
         return
+    exceptions = [LogPattern(pattern) for pattern in rule.allow]
     for pattern in rule.forbid:
-        search = re.compile(pattern).search
-        found = [line for line in log[:count] if search(line.text)]
-        if found := [it for it in found if not any(re.search(p, it.text) for p in rule.allow)]:
+        search = LogPattern(pattern).search
+        found: list[LogLine] = []
+        try:
+            for line in log[:count]:
+                if search(line.text) is None:
+                    continue
+                if all(exception.search(line.text) is None for exception in exceptions):
+                    found.append(line)
+        except PatternTimeout as error:
+            yield seen(LOGGED, None, node=node, error=str(error))
+        if found:
             yield seen(LOGGED, _match(pattern, found, log), node=node)
 
 

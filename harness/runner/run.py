@@ -8,7 +8,6 @@ from contextlib import ExitStack
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,12 +18,14 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
+from weaklink.harness.base.log import redacting
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
 from weaklink.harness.contracts.driver import Ending, SetupHook, Status
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import Code
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
@@ -176,7 +177,8 @@ def _record(
     tell = folder.log if folder else None
     steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
     try:
-        ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
+        with redacting(secrets.hidden):
+            ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
     except BaseException:
         if folder:
             folder.save_history(History(recorder.ops), {})
@@ -209,7 +211,7 @@ def _drive(
     path = folder.path if folder else None
     with ExitStack() as stack:
         if path is None and (test.capabilities.runs_processes or _forbids_lines(test)):
-            path = Path(stack.enter_context(TemporaryDirectory(prefix="weaklink-")))
+            path = stack.enter_context(ScratchDirectory())
         listener = (
             Listener(steps, path, test.logs) if path and test.capabilities.runs_processes else None
         )

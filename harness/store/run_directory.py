@@ -25,6 +25,11 @@ from weaklink.harness.history.op import UNREADABLE, Op
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import AsWritten
+from weaklink.harness.store.ownership import (
+    ForeignFileError,
+    check_results_directory,
+    check_run_link,
+)
 from weaklink.harness.store.run_result import Judged, RunResult
 
 T = TypeVar("T")
@@ -184,6 +189,8 @@ def open_run(results: Path, plan: Plan, started: datetime, command: str) -> RunF
     a link that leads out of `results`.
     """
     ask_inside(results, results / plan.name)
+    check_results_directory(results)
+    check_run_link(results / plan.name / "latest")
     try:
         path = new_folder(results / plan.name, started)
         (path / PLAN).write_text(dump_plan(plan, command), encoding="utf-8")
@@ -345,10 +352,18 @@ def delete(path: Path) -> None:
 
     shutil.rmtree(path)
     for link in (path.parent / "latest", *(path.parent.parent / n for n in ("latest", "current"))):
-        if link.is_symlink() and not link.exists():
+        if link.is_symlink() and not link.exists() and _is_run_link(link):
             link.unlink(missing_ok=True)
     with suppress(OSError):  # others are in it
         path.parent.rmdir()
+
+
+def _is_run_link(link: Path) -> bool:
+    try:
+        check_run_link(link)
+    except ForeignFileError:
+        return False
+    return True
 
 
 def ask_inside(folder: Path, *paths: Path) -> None:
@@ -369,7 +384,9 @@ def ask_inside(folder: Path, *paths: Path) -> None:
 
 
 def point(link: Path, target: str) -> None:
-    """Make or move a symlink in one step; `target` is relative to the link's folder."""
+    """Make or move a symlink in one step; `target` is relative to the link's folder. Raises
+    ForeignFileError if anything but a link to a run is in its place."""
+    check_run_link(link)
     fresh = link.with_name(f".{link.name}.{os.getpid()}")
     fresh.unlink(missing_ok=True)
     fresh.symlink_to(target)

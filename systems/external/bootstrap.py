@@ -9,8 +9,9 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import error_text
-from weaklink.harness.drivers.live.hosts.probe import for_command
+from weaklink.harness.drivers.live.hosts.child_env import child_environment
 
 LIMIT = 0.5  # seconds to wait at a time
 
@@ -49,13 +50,14 @@ def _if_here(folder: str) -> str | None:
 async def run(command: list[str], folder: str = "", environment: Mapping[str, str] = {}) -> str:
     """What a command says that is run beside weaklink, in this folder (if it is there) and with
     this added to its environment. Raises InfrastructureError where it fails."""
+    log_command("local", command)
     process = await asyncio.create_subprocess_exec(
         *command,
         stdin=DEVNULL,
         stdout=PIPE,
         stderr=STDOUT,
         cwd=_if_here(folder),
-        env={**for_command(command), **environment},
+        env=child_environment(command, environment),
     )
     try:
         said, _ = await process.communicate()

@@ -33,6 +33,7 @@ from weaklink.harness.history.op import seen as line
 
 LOG = logging.getLogger("weaklink.kazoo")
 LOG.addHandler(logging.NullHandler())
+LOG.propagate = False  # kazoo logs every request and every lost connection
 LOG.propagate = False
 RETRY = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0.0, "max_delay": 0.05}
 EVENTS = {

@@ -15,6 +15,7 @@ from contextlib import closing, contextmanager
 from decimal import Decimal
 from itertools import count
 from typing import Any
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 from msgspec import json
 from msgspec.structs import replace
@@ -181,6 +182,7 @@ class Session:
         """Connect, with these options of asyncpg. Raises Failed."""
         import asyncpg
 
+        options = _connection_defaults(url) | options
         with failures():
             return cls(place, await asyncpg.connect(url, timeout=sql.CONNECTING, **options))
 
@@ -202,6 +204,29 @@ class Session:
     def close(self) -> None:
         """Close the connection at once."""
         self._connection.terminate()
+
+
+def _connection_defaults(url: str) -> dict[str, Any]:
+    """Return values for what the URL omits, which asyncpg would take from PG* and ~/.pgpass.
+
+    >>> _connection_defaults("postgresql://app@10.0.0.1:7000?sslmode=disable")
+    {'password': '', 'database': 'app', 'target_session_attrs': 'any'}
+    """
+    parts = urlsplit(url)
+    query = dict(parse_qsl(parts.query))
+    user = unquote(parts.username or "") or query.get("user")
+    given_and_default = {
+        "host": (parts.hostname or query.get("host"), "127.0.0.1"),
+        "user": (user, "postgres"),
+        "password": (parts.password or query.get("password"), ""),
+        "database": (
+            parts.path.strip("/") or query.get("dbname") or query.get("database"),
+            user or "postgres",
+        ),
+        "ssl": (query.get("sslmode"), "prefer"),
+        "target_session_attrs": (query.get("target_session_attrs"), "any"),
+    }
+    return {name: default for name, (given, default) in given_and_default.items() if not given}
 
 
 def _as_kind(value: Any, kind: str) -> Any:

@@ -35,6 +35,7 @@ from weaklink.harness.history.op import OK
 from weaklink.harness.report.ascii_timeline import lines, summary
 from weaklink.harness.runner.plan_loader import duration_of, run_folder
 from weaklink.harness.runner.process_pool import cores
+from weaklink.harness.store.ownership import claim_directory
 from weaklink.harness.store.run_directory import ask_inside, file_name
 
 if TYPE_CHECKING:
@@ -563,7 +564,7 @@ def draw_anomalies(
     folder = pictures / name
     ask_inside(pictures, folder, folder / anomaly_index.ANOMALIES)
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        claim_directory(folder, anomaly_index.ANOMALIES)
     except OSError as error:
         raise UserError(f"--pictures: {folder}: {error.strerror or error}") from error
     notes = Notes()

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError, nearest
+from weaklink.harness.base.log import log_command
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Verdict
@@ -109,6 +110,7 @@ def _install(cure: str) -> None:
             return
         command[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]
     say(f"installing: {shlex.join(command)}")
+    log_command("local", command)
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         last = (done.stderr or done.stdout).strip().splitlines()[-1:]

@@ -26,7 +26,7 @@ from weaklink.harness.cli.commands.shrink import Smaller, smaller
 from weaklink.harness.cli.execution import Hands, attempt, outcome_of
 from weaklink.harness.cli.failure_db import FailedRuns, Saved
 from weaklink.harness.cli.progress import LINE_EVERY
-from weaklink.harness.cli.terminal import say
+from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Result
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -121,9 +121,11 @@ def explore(
     fail, unless nobody knows of any."""
     plans = _promising(names, flags)
     for kind, why in dict.fromkeys(item for plan in plans for item in unpromised(plan).items()):
-        say(f"no {kind} faults are drawn: {why}")
+        say_progress(f"no {kind} faults are drawn: {why}")
     if names_drawn := dict.fromkeys(name for plan in plans for name in drawn_settings(plan)):
-        say(f"randomized settings, unless they are in `overrides`: {', '.join(names_drawn)}")
+        say_progress(
+            f"randomized settings, unless they are in `overrides`: {', '.join(names_drawn)}"
+        )
     first = _first_seed(flags)
     if flags.seed is None:
         first -= first % (len(plans) * ROUNDS)  # so that no shard leaves out what others do
@@ -158,7 +160,7 @@ class _Campaign:
     ) -> None:
         limit = plan_loader.duration_of("--budget", budget)
         seeds = f"seeds from {seed}, for {show(limit)}" if limit else f"seed {seed}"
-        say(f"{what}, {seeds}")
+        say_progress(f"{what}, {seeds}")
         self._flags, self._retention = flags, retention
         self._begun = self._said = time.monotonic()
         self._end = self._begun + limit / SECOND
@@ -304,7 +306,7 @@ class _Campaign:
                     continue
                 self._shrinking[failed.failure] = limit / SECOND
                 assert failed.folder is not None
-                say(f"{failed.plan}: making its plan smaller for {show(limit)}", err=True)
+                say_progress(f"{failed.plan}: making its plan smaller for {show(limit)}", err=True)
                 yield Shrink(failed.failure, failed.folder, limit, now)
             else:
                 yield self._to_run(next(fresh), self._flags)
@@ -348,7 +350,7 @@ class _Campaign:
             self._said = time.monotonic()
             self._save_tally()
             tally = paragraph.count([one.exit for one in self._outcomes])
-            say(f"runs so far: {tally}", err=True)
+            say_progress(f"runs so far: {tally}", err=True)
 
     def _shrunk(self, failure: str, small: Smaller) -> None:
         """From now on the smaller plan shows this failure. Its runs are not counted."""

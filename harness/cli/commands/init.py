@@ -110,6 +110,9 @@ def new(command: Sequence[str], results: Path) -> int:
     nodes = 3 if any(PEERS.search(word) for word in command) else 1
     name = _checked(command, nodes).name
     system, plan = Path(f"{name}.yaml"), Path("plans", f"{name}.yaml")
+    for path in (system, plan):
+        if path.is_symlink() and not path.exists():
+            raise UserError(f"{path}: this is a broken symbolic link. Remove it and try again")
     again = _typed([program(), "new", *command])
     seen: Seen | None = None
     if system.exists():

@@ -16,7 +16,7 @@ from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, worst_across
 from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
 from weaklink.harness.cli.progress import counted
-from weaklink.harness.cli.terminal import say
+from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.history.formatting import several
@@ -149,7 +149,7 @@ class _Doubt:
             say(f"  ({left} left out, which failed without a lie: {self._trouble})")
         if (takes := (time.monotonic() - begun) * len(LIES)) > LONG:
             shorter = f"; --seeds {TRIES} is quicker" if seeds > TRIES else ""
-            say(f"this takes some {takes / 60:.0f} minutes{shorter}", err=True)
+            say_progress(f"this takes some {takes / 60:.0f} minutes{shorter}", err=True)
         return worst_across([self._ask(lie, sound) for lie in LIES])
 
     def once(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
+from weaklink.harness.base.log import redacting
 from weaklink.harness.cli.terminal import Terminal
 from weaklink.harness.contracts.driver import Setup, SystemSpec
 from weaklink.harness.contracts.nemesis import COUNTS, CUT, ROLES, Kill, View
@@ -20,6 +21,8 @@ from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
 from weaklink.harness.drivers.live.hosts.namespaces import why_not_as_local
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.plan.parser import HOSTS
+from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import HOSTS
 from weaklink.harness.plan.ssh_target import remote
 from weaklink.harness.runner import build, plan_loader
@@ -63,7 +66,7 @@ def shell(what: str, *, nodes: int | None, sets: Sequence[str], hosts: str | Non
         hosts=asked.hosts,
         options=asked.options,
     )
-    with Console(setup, table.observed, table.trouble) as console:
+    with redacting(asked.redact), Console(setup, table.observed, table.trouble) as console:
         return table.run(console)
 
 
@@ -74,6 +77,7 @@ class _Asked(Struct, frozen=True):
     spec: SystemSpec
     hosts: str | tuple[str, ...] = "local"
     options: Mapping[str, Any] = {}
+    redact: Callable[[str], str] = str
 
 
 def _is_plan(what: str) -> bool:
@@ -90,7 +94,11 @@ def _of_plan(path: str, nodes: int | None, sets: Sequence[str], hosts: str | Non
         raise UserError(f"{path}: a shell takes one plan, and here are {len(plans)}")
     (plan,) = plans
     return _Asked(
-        plan.name, build.spec(plan, build.workload(plan)), plan.hosts, plan.driver_options
+        plan.name,
+        build.spec(plan, build.workload(plan)),
+        plan.hosts,
+        plan.driver_options,
+        Secrets(plan).hidden,
     )
 
 

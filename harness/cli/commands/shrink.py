@@ -21,7 +21,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_WRONG
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import attempt, outcome_of
-from weaklink.harness.cli.terminal import say
+from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.fuzz.shrinker import (
@@ -43,6 +43,7 @@ from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.runner.run import check_all, run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.store.ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     CHOICES,
     SHRUNK,
@@ -100,7 +101,7 @@ def shrink(name: str, *, budget: str, results: Path) -> int:
     return its exit code. Raises UserError for a run that shows nothing."""
     limit = plan_loader.duration_of("--budget", budget)
     folder = plan_loader.run_folder(name, results)
-    say(f"{folder}: making its plan smaller for {show(limit)}")
+    say_progress(f"{folder}: making its plan smaller for {show(limit)}")
     small = smaller(folder, limit, results)
     if small is None:
         say(f"nothing smaller was found in {show(limit)}: the plan stays as it is")
@@ -242,8 +243,9 @@ def _discard(path: Path, outcome: RunResult, results: Path) -> None:
     path.unlink()
     if outcome.folder:
         delete(outcome.folder)
-        with suppress(OSError):
-            point(results / "latest", os.path.relpath(path.parent, results))
+        if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # not a copy with another name
+            with suppress(OSError):
+                point(results / "latest", os.path.relpath(path.parent, results))
 
 
 def _choices(plan: Plan) -> dict[str, int]:

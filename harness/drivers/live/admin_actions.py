@@ -106,7 +106,7 @@ class Operator:
                     node=member.name,
                 )
             return {"bytes": len(self._backup)}
-        await call(host_files.write, file, self._backup)
+        await call(host_files.write_inside, member.folder, file, self._backup)
         await call(host_files.move, member.data, before)
         try:
             await self._run(member, part, part.restore, file)

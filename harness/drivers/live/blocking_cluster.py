@@ -22,6 +22,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
 from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
 from weaklink.harness.drivers.live.environment import Stage
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op, invoke
 
@@ -121,6 +122,7 @@ class Console:
     def _run(self) -> None:
         try:
             with run_folder(self._setup.folder) as folder, fresh_loop() as loop:
+                unshare.isolate_ipc(folder)
                 self._loop = loop
                 self._task = loop.create_task(self._main(folder))
                 with contextlib.suppress(asyncio.CancelledError):

@@ -124,7 +124,8 @@ def run_folder(folder: Path | None) -> Iterator[Path]:
         folder.mkdir(parents=True, exist_ok=True)
         yield folder
         return
-    import tempfile  # which no node needs, and takes long to import
+    # Imported here because nodes do not need it, and it is slow to import.
+    from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 
-    with tempfile.TemporaryDirectory(prefix="weaklink-") as name:
-        yield Path(name)
+    with ScratchDirectory() as path:
+        yield path

@@ -37,6 +37,8 @@ from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live.child_runtime import allow_files, fresh_loop, run_folder
 from weaklink.harness.drivers.live.clocks import STILL, Timers
 from weaklink.harness.drivers.live.environment import Stage
+from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.faults.injection import injection
 from weaklink.harness.history.op import Op
 
@@ -59,7 +61,9 @@ class LiveDriver:
         started, UserError for an option that is not right."""
         allow_files(len(everyone(setup.system)) * FILES_OF_A_NODE + FILES)
         with run_folder(setup.folder) as folder, fresh_loop() as loop:
-            return _run(loop, _Run(setup, steps, on_status, folder))
+            is_simulated = setup.hosts == SimulatedHosts.kind  # the simulator has isolated it
+            run = _Run(setup, steps, on_status, folder)
+            return _run(loop, run, None if is_simulated else folder)
 
 
 class _Run:
@@ -208,9 +212,10 @@ class _Run:
             self._over.set_exception(error)
 
 
-def _run(loop: asyncio.AbstractEventLoop, run: _Run) -> Ending:
+def _run(loop: asyncio.AbstractEventLoop, run: _Run, isolated: Path | None) -> Ending:
     """Run until the end, or until a signal comes. The loop has a thread of its own, which may leave
-    this machine's network for good (hosts/unshare.py)."""
+    this machine's network for good (hosts/unshare.py). If `isolated` is the run's directory,
+    the thread also gets private shared memory and mounts."""
     task = loop.create_task(run.main())
     signalled = False
 
@@ -224,6 +229,8 @@ def _run(loop: asyncio.AbstractEventLoop, run: _Run) -> Ending:
 
     def to_its_end() -> None:
         try:
+            if isolated is not None:
+                unshare.isolate_ipc(isolated)
             ended.set_result(loop.run_until_complete(task))
         except BaseException as error:
             ended.set_exception(error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from contextlib import suppress
@@ -39,6 +40,8 @@ def remove(folder: str) -> int:
 
 def move(folder: str, to: str) -> None:
     """Move all that is in a folder to another one, where nothing else is then; both are there."""
+    if os.path.islink(folder):  # the files behind it are not the run's
+        raise OSError(errno.ELOOP, "a symbolic link is not followed here", folder)
     remove(to)
     make(folder)
     make(to)
@@ -53,6 +56,18 @@ def write(path: str, data: bytes) -> None:
     Path(path).unlink(missing_ok=True)
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(data)
+
+
+def write_inside(directory: str, name: str, data: bytes) -> None:
+    """Write the file `name` below `directory`, as `write` does.
+
+    Raises:
+        PermissionError: If `..`, an absolute path or a symbolic link leads out of `directory`.
+    """
+    path = Path(directory, name)
+    if path.name == ".." or not path.parent.resolve().is_relative_to(Path(directory).resolve()):
+        raise PermissionError(errno.EACCES, f"the file would be outside {directory}", name)
+    write(str(path), data)
 
 
 def read(path: str) -> bytes:

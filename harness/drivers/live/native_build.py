@@ -11,6 +11,7 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.log import log_command
 from weaklink.harness.base.permissions import is_private
 from weaklink.harness.drivers.live.hosts.bootstrap import cache
 from weaklink.harness.drivers.live.hosts.probe import which
@@ -41,13 +42,10 @@ def built(source: str | Path, *, shared: bool = False, packages: Sequence[str] =
 def _flags(source: str, packages: Sequence[str]) -> list[str]:
     if not packages:
         return []
+    command = ["pkg-config", "--cflags", "--libs", *packages]
+    log_command("local", command)
     try:
-        result = subprocess.run(
-            ["pkg-config", "--cflags", "--libs", *packages],
-            capture_output=True,
-            text=True,
-            timeout=LIMIT,
-        )
+        result = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
     except FileNotFoundError:
         raise InfrastructureError(
             f"{source} needs pkg-config to be built: apt-get install pkg-config",
@@ -77,6 +75,7 @@ def _build(path: Path, binary: Path, flags: Sequence[str], packages: Sequence[st
         )
     half = binary.with_name(f"{binary.name}.{os.getpid()}")
     command = [compiler, str(path), "-o", str(half), *flags]
+    log_command("local", command)
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
     if done.returncode:
         half.unlink(missing_ok=True)

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.log_patterns import PatternTimeout
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
@@ -39,7 +40,12 @@ async def look_out(
         with suppress(InfrastructureError):  # its host is gone, which is news from elsewhere
             if awaited.has(LOGS):
                 read, more = await host.call(host_files.grown, log, read)
-                awaited.log(node, more)
+                try:
+                    awaited.log(node, more)
+                except PatternTimeout as error:  # no task awaits this one: end the run
+                    context = {"message": str(error), "exception": error}
+                    asyncio.get_running_loop().call_exception_handler(context)
+                    return
             if awaited.has(CREATES, WRITES) and runs():
                 now = await host.call(host_files.marks, data, capabilities.exposes_file_metadata)
                 for path, mark in now.items() if before is not None else ():

@@ -14,8 +14,9 @@ from typing import Any
 from weaklink.harness.base.durations import MS, Nanos, duration, show
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
+from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.nemesis import Cut
-from weaklink.harness.drivers.process_sim.host import EPOCH, Host, Process
+from weaklink.harness.drivers.process_sim.host import EPOCH, Host, Process, guest_environment
 from weaklink.harness.drivers.process_sim.simulator import World
 
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC"}  # variables that would differ from machine to machine
@@ -82,10 +83,9 @@ class Scene:
     ) -> Program:
         """Start a command that runs Python, or call a function with `args` in a process of its own.
         It begins with the next `run`, on a host that others reach by this name. `env` are variables
-        beside those of the test. Raises InfrastructureError where it cannot be started."""
+        to set: it does not inherit the test's. Raises InfrastructureError if it cannot start."""
         __tracebackhide__ = True
-        given = {name: it for name, it in os.environ.items() if not name.startswith("PYTEST")}
-        given |= {**SAME, "PYTHONUNBUFFERED": "1", **(env or {})}
+        given = guest_environment({"PYTHONUNBUFFERED": "1", **(env or {})})
         if callable(what):
             name = getattr(what, "__name__", "")
             given["PYTHONPATH"] = os.pathsep.join(filter(None, sys.path))
@@ -93,6 +93,7 @@ class Scene:
         else:
             name = Path(next((word for word in what if word.endswith(".py")), what[0])).name
         self._world.add_host(host)
+        log_command(f"simulated {host}", what)
         log = Path(self._world.folder, f"{len(self._programs) + 1}.log")
         process = self._world.start(host, what, given, folder=str(cwd), log=str(log), name=name)
         self._programs.append(Program(self._world, process, log))

@@ -4,6 +4,7 @@ of it, by asking the world."""
 
 from __future__ import annotations
 
+import logging
 import os
 import pickle
 from collections.abc import Sequence
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.log import COMMAND_LOGGER
 from weaklink.harness.contracts.driver import Command, Status
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -46,9 +48,22 @@ class Steps:
         return commands(ask("step", encode(step)))
 
 
+class _ForwardingHandler(logging.Handler):
+    """Sends log messages to the simulator, which decides whether to show them.
+
+    The controller does the same work at every verbosity, so `-v` cannot change a run.
+    """
+
+    def emit(self, record: logging.LogRecord) -> None:
+        ask("log", record.getMessage())
+
+
 def main() -> None:
     """Drive the run that the world has."""
     os.environ["PYTHONPATH"] = os.environ.pop(THEIRS)  # all that is started here has the user's
+    COMMAND_LOGGER.setLevel(logging.DEBUG)
+    COMMAND_LOGGER.addHandler(_ForwardingHandler())
+    COMMAND_LOGGER.propagate = False
     setup, folder, hook = pickle.loads(ask("plan"))
     if isinstance(setup, Plan):
         setup = build.test(replace(setup, driver=DriverMode.LIVE, hosts="local")).setup.with_hook(

@@ -17,6 +17,7 @@ import msgspec
 from weaklink.harness.base.durations import SECOND, US, Nanos, show
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
+from weaklink.harness.base.log import COMMAND_LOGGER, redact
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import Ending, Setup, SetupHook, Status, Steps
@@ -26,11 +27,10 @@ from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Task
-from weaklink.harness.drivers.live.hosts.probe import path
 from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, step, told
 from weaklink.harness.drivers.process_sim.disk import Disk
 from weaklink.harness.drivers.process_sim.fs_isolation import Apart
-from weaklink.harness.drivers.process_sim.host import OWN_HOME, Process
+from weaklink.harness.drivers.process_sim.host import Process, guest_environment
 from weaklink.harness.drivers.process_sim.native_server import Beside
 from weaklink.harness.drivers.process_sim.simulator import CONTROLLER, World
 from weaklink.harness.drivers.sim.options import Options
@@ -55,18 +55,9 @@ COMPILED = (
 ELSEWHERE = "elsewhere"  # in a run's folder: what was written to the machine's own folders
 NAMED = 5  # of the files that were written outside {data}
 OURS = {"data", "data.old", "backup", "node.log", "clock", "disk"}  # in the folder of a node
-# The variables that nodes see beside those that their plan names: these of the user's, and some
-# that are the same for everybody.
-PASSED_ON = ("PATH", "HOME", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
 MAIN = "weaklink.harness.drivers.process_sim.controller"
 # What it would import while it runs: imported first, its template has them.
 ROOMS = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
-SAME = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
-
-
-def visible(environment: Mapping[str, str]) -> dict[str, str]:
-    """What nodes see of it."""
-    return {name: environment[name] for name in PASSED_ON if name in environment} | SAME
 
 
 class ProcessSimDriver:
@@ -118,6 +109,10 @@ def _libraries(system: System) -> list[str]:
     return sorted(filter(find_spec, {library.module for library in libraries if library}))
 
 
+def _log_for_controller(message: str) -> None:
+    COMMAND_LOGGER.debug("%s", redact(message))
+
+
 def _has_data(path: Path) -> bool:
     """Whether it is a file, and more than a lock."""
     return path.is_file() and path.stat().st_size > 0
@@ -150,7 +145,6 @@ class _Run:
         self._started: dict[int, Process] = {}
         self._given: dict[Path, set[str]] = {}  # the files that programs are given, by folder
         self._ending: Ending | WeaklinkError | None = None
-        self._environment = visible({**os.environ, "PATH": path()})
         self._awaited = Awaited(moments, self._come)
         self._read: dict[str, int | None] = {}  # of each node that is watched: bytes of its log
         self._stands: dict[str, Nanos] = {}  # until when nodes stand still at a moment
@@ -175,6 +169,7 @@ class _Run:
             "lead": self._lead,
             "watch": self._watch,
             "changed": self._changed,
+            "log": _log_for_controller,
         }
 
     def drive(self, libraries: Sequence[str]) -> Ending:
@@ -252,9 +247,7 @@ class _Run:
         task = Task(**fields)
         if task.name in self._world.hosts:
             self._world.hosts[task.name].folder = task.folder
-        given = {**self._environment, **task.environment}
-        if "HOME" not in task.environment:
-            given[OWN_HOME] = "yes"  # before, the user's may be needed to find Python
+        given = guest_environment(task.environment)
         kind = Beside if task.is_beside else Process
         if not task.is_beside:
             self._given.setdefault(Path(task.folder), {*OURS, *os.listdir(task.folder)})

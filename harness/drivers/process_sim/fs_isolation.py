@@ -15,8 +15,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.drivers.process_sim.overlay_main import (
+    KERNEL_DIRECTORIES,
+    OTHER_MOUNTS,
+    list_mounts,
+    writable_mounts,
+)
+
 COVER = Path(__file__).with_name("overlay_main.py")
-SYSTEM = ("proc", "sys", "dev")  # whose files are none
 
 
 class Apart:
@@ -26,7 +32,9 @@ class Apart:
     def __init__(self, own: Path, folder: Path) -> None:
         self._store, self._covered = own / "apart", _to_cover()
         self._store.mkdir()
-        words: list[str | Path] = [self._store, own, folder.resolve(), "--", *self._covered]
+        required = Path.cwd(), Path(tempfile.gettempdir()).resolve()
+        words: list[str | Path] = [self._store, own, folder.resolve()]
+        words += ["--", *required, "--", *self._covered]
         self._holder = subprocess.Popen(
             [sys.executable, "-I", "-S", COVER, *words],
             stdin=subprocess.PIPE,
@@ -38,12 +46,15 @@ class Apart:
         if Path("/") not in why:
             (own / "ns").symlink_to(f"/proc/{self._holder.pid}/ns")
         self.lacks, self.has_compiled = "", False  # modules of installed packages
-        for needed in (Path.cwd(), Path(tempfile.gettempdir()).resolve()):
+        for needed in required:
             reasons = [text for path, text in why.items() if needed.is_relative_to(path)]
             if reasons or not any(map(needed.is_relative_to, self._covered)):
                 what = f"what programs write outside {{data}}, as in {needed}, stays after the run"
                 self.lacks = f"{what}: {[*reasons, 'something is mounted below it'][0]}"
                 break
+        else:
+            if reason := why.get(Path(OTHER_MOUNTS)):
+                self.lacks = f"what programs write to other mounts stays after the run: {reason}"
 
     def close(self) -> None:
         """The view is gone with the last process that has it."""
@@ -55,7 +66,7 @@ class Apart:
         also of those that they removed. Modules that Python has compiled go where they belong."""
         names = []
         for path, file in self._changes():
-            is_compiled = path.parent.name == "__pycache__"
+            is_compiled = path.parent.name == "__pycache__" and ".pyc" in path.suffixes
             names += [] if is_compiled else [str(path)]
             self.has_compiled |= is_compiled and "-packages/" in str(path)
             to = path if is_compiled else into / path.relative_to("/")
@@ -77,12 +88,12 @@ def _to_cover() -> list[Path]:
     """The folders in which this user's programs may write, the outer ones first. An overlay would
     hide what is mounted below it. The project has one of its own, since an overlay lets a user
     change nothing behind a folder of somebody else's."""
-    mounts = Path("/proc/self/mounts").read_text(errors="replace").splitlines()
-    above = {folder for line in mounts for folder in Path(line.split()[1]).parents}
+    above = {folder for path, _ in list_mounts() for folder in Path(path).parents}
     usual = [".", os.path.expanduser("~"), tempfile.gettempdir(), "/var/tmp", "/dev/shm"]
-    tops = [f"/{name}" for name in os.listdir("/") if name not in SYSTEM]
+    tops = [f"/{name}" for name in os.listdir("/") if name not in KERNEL_DIRECTORIES]
+    mounts = map(Path, writable_mounts())
     covered: list[Path] = []
-    for folder in sorted({Path(path).resolve() for path in (*usual, *tops)} - above):
+    for folder in sorted({Path(path).resolve() for path in (*usual, *tops)}.union(mounts) - above):
         if os.path.isdir(folder) and os.access(folder, os.W_OK):
             if folder == Path.cwd() or not any(map(folder.is_relative_to, covered)):
                 covered.append(folder)

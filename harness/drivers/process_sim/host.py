@@ -23,6 +23,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
 from weaklink.harness.drivers.process_sim import fork_server, seccomp
 from weaklink.harness.drivers.process_sim.disk import Disk
@@ -36,6 +37,16 @@ PIECE = 1 << 16  # bytes that are read at a time
 ENDING = 5.0  # for a process that said that it ends
 
 Item = tuple[Any, ...]
+
+
+def guest_environment(named: Mapping[str, str]) -> dict[str, str]:
+    """Build the environment of a simulated program, given the variables that its plan names.
+
+    Launchers such as pyenv and uv need the real HOME to find Python. The guest library replaces it
+    with a private directory before the program's own code runs, unless the plan names HOME.
+    """
+    home = {} if "HOME" in named else {"HOME": os.path.expanduser("~"), OWN_HOME: "yes"}
+    return child_environment(named={**home, **named})
 
 
 class Host:

@@ -29,7 +29,7 @@ from weaklink.harness.drivers.live.control_file import mapped
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
 from weaklink.harness.drivers.live.native_build import built
 from weaklink.harness.drivers.process_sim.disk import Disk
-from weaklink.harness.drivers.process_sim.host import PATIENCE, Host, Item, Process
+from weaklink.harness.drivers.process_sim.host import OWN_HOME, PATIENCE, Host, Item, Process
 from weaklink.harness.drivers.process_sim.network import STREAM
 from weaklink.harness.drivers.process_sim.quiescence import Rest
 
@@ -145,6 +145,7 @@ class Beside(Process):
         self._command, self._cwd, self._log = command, folder, log
         self._environment = {
             **environment,
+            **({"HOME": environment["TMPDIR"]} if OWN_HOME in environment else {}),
             "LD_PRELOAD": str(library),
             "WEAKLINK_BESIDE": self._folder,
             "WEAKLINK_PARENT": str(os.getpid()),

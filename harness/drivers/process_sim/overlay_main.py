@@ -1,39 +1,66 @@
-"""Makes the view of the machine's files that a world's programs have (fs_isolation.py):
-`overlay_main.py STORE KEPT... -- COVERED...`. Changes in covered folders go to the store, and those
-that are kept stay real. It prints why a folder is not covered, a line each, and holds the view
-until its input ends.
+"""Create the file system view of simulated programs, and hold it until standard input ends.
 
-It is a program of its own, with little to import: only a process with one thread gets the rights.
+Usage: `overlay_main.py STORE KEPT... -- NEEDED... -- COVERED...` (see fs_isolation.py).
+
+- Changes in a COVERED directory go to an overlay whose upper layer is in STORE.
+- KEPT directories stay real. So does a NEEDED directory that no overlay covers.
+- Everything else is read-only.
+
+Each problem is printed as a line "DIRECTORY\\0REASON". This is a separate program with few imports,
+because only a single-threaded process can create a user namespace.
 """
 
 import ctypes
+import errno
 import os
+import re
 import sys
 
-MOUNTS, USERS = 0x00020000, 0x10000000  # CLONE_NEWNS, CLONE_NEWUSER
+MOUNTS, USERS, IPC = 0x00020000, 0x10000000, 0x08000000  # CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC
 BIND, PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000  # with all mounts below
+MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # the same on all architectures
+KERNEL_DIRECTORIES = ("proc", "sys", "dev")
+OTHER_MOUNTS = "*"  # in place of a directory: the remaining mounts are not read-only
 
 
 def main() -> None:
-    """Cover, say what came of it, and wait."""
+    """Set up the view, report problems, and wait."""
     store, *words = sys.argv[1:]
-    kept, covered = words[: words.index("--")], words[words.index("--") + 1 :]
+    kept, needed, covered = (
+        [*filter(None, part.split("\0"))] for part in "\0".join([*words, ""]).split("\0--")
+    )
     try:
-        _cover(store, kept, covered, ",userxattr" if _leave() else "")
+        _cover(store, kept, needed, covered, ",userxattr" if _leave() else "")
     except OSError as error:
-        os.write(1, os.fsencode(f"/\0this machine gives no namespaces ({error})\n"))
+        _report("/", f"this machine gives no namespaces ({error})")
         return
     os.close(1)
     os.read(0, 1)
+
+
+def writable_mounts() -> list[str]:
+    """Return the mount points that are writable, except those of the kernel's file systems."""
+    return [
+        path
+        for path, options in list_mounts()
+        if options.startswith("rw") and path.split("/")[1] not in KERNEL_DIRECTORIES
+    ]
+
+
+def list_mounts() -> list[tuple[str, str]]:
+    """Return the path and the options of each mount."""
+    with open("/proc/self/mounts", "rb") as table:
+        rows = [os.fsdecode(line).split(" ") for line in table]
+    return [(re.sub(r"\\([0-7]{3})", lambda m: chr(int(m[1], 8)), row[1]), row[3]) for row in rows]
 
 
 def _leave() -> bool:
     """Have mounts of our own. Whether that took a user namespace."""
     user, group, is_user = os.geteuid(), os.getegid(), False
     try:
-        _call("unshare", MOUNTS)
+        _call("unshare", MOUNTS | IPC)
     except OSError:
-        _call("unshare", USERS | MOUNTS)
+        _call("unshare", USERS | MOUNTS | IPC)
         is_user = True
         maps = {"setgroups": "deny", "uid_map": f"{user} {user} 1", "gid_map": f"{group} {group} 1"}
         for name, text in maps.items():
@@ -43,7 +70,9 @@ def _leave() -> bool:
     return is_user
 
 
-def _cover(store: str, kept: list[str], covered: list[str], more: str) -> None:
+def _cover(store: str, kept: list[str], needed: list[str], covered: list[str], more: str) -> None:
+    real_mounts = _open_all(writable_mounts())
+    overlaid = []
     at = {path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (store, *kept, *covered)}
     for number, folder in enumerate(covered):
         upper, work = f"{at[store]}/{number}", f"{at[store]}/{number}.work"
@@ -54,9 +83,36 @@ def _cover(store: str, kept: list[str], covered: list[str], more: str) -> None:
         try:
             _call("mount", b"overlay", os.fsencode(folder), b"overlay", 0, options.encode())
         except OSError as error:
-            os.write(1, os.fsencode(f"{folder}\0no overlay can be mounted: {error.strerror}\n"))
+            _report(folder, f"no overlay can be mounted: {error.strerror}")
+        else:
+            overlaid.append(folder)
+    for folder in needed:
+        if not any(os.path.commonpath([folder, other]) == other for other in overlaid):
+            _call("mount", os.fsencode(folder), os.fsencode(folder), None, BIND, None)
     for folder in kept:
         _call("mount", at[folder].encode(), os.fsencode(folder), None, BIND, None)
+    attributes = (ctypes.c_uint64 * 4)(MOUNT_ATTR_RDONLY)
+    size = ctypes.c_size_t(ctypes.sizeof(attributes))
+    for path, fd in real_mounts.items():
+        try:
+            _call("syscall", MOUNT_SETATTR, fd, b"", AT_EMPTY_PATH, attributes, size)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # a later mount hides this one
+                _report(OTHER_MOUNTS, f"{path} cannot be made read-only: {error.strerror}")
+
+
+def _open_all(paths: list[str]) -> dict[str, int]:
+    opened = {}
+    for path in paths:
+        try:
+            opened[path] = os.open(path, os.O_PATH)
+        except OSError:
+            continue  # programs cannot reach it either
+    return opened
+
+
+def _report(directory: str, reason: str) -> None:
+    os.write(1, os.fsencode(f"{directory}\0{reason}\n"))
 
 
 def _call(name: str, *given: object) -> None:

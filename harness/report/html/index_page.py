@@ -15,6 +15,7 @@ from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_WORDS, E
 from weaklink.harness.history.formatting import clean, several
 from weaklink.harness.report.html.run_page import environment, style
 from weaklink.harness.store.campaign_stats import Kept
+from weaklink.harness.store.ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.store.run_directory import ask_inside, write_whole
 from weaklink.harness.store.triage import (
     BACK,
@@ -61,11 +62,13 @@ class Row(Struct, frozen=True):
 
 def write(results: Path, program: str) -> Path:
     """Write both pages; returns the path of index.html. Raises UserError where one is a link that
-    leads out of `results`."""
+    leads out of `results`, or a file that Weaklink did not create."""
     from markupsafe import Markup
 
     index, runs = results / "index.html", results / "runs.html"
     ask_inside(results, index, runs)
+    for path in (index, runs):
+        check_replaceable(path, INDEX_PAGE)
     summary = morning(results, program)
     templates, sheet = environment(), Markup(style())
     templates.filters |= {"day": day, "several": several, "href": partial(_href, results)}

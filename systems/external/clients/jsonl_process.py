@@ -16,8 +16,9 @@ from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
-from weaklink.harness.drivers.live.hosts.probe import for_command
+from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, Unsure
 from weaklink.systems.external.clients.template import READS, words_at, words_of
@@ -174,12 +175,13 @@ async def _begun(command: list[str]) -> _Program:
     try:
         os.write(ours, b" ")
         pipe = asyncio.subprocess.PIPE
+        log_command("local", command)
         process = await asyncio.create_subprocess_exec(
             *command,
             stdin=theirs,
             stdout=pipe,
             limit=LONGEST,
-            env=for_command(command),
+            env=child_environment(command),
         )
         async with asyncio.timeout(BEGIN_LIMIT):
             while _unread(theirs):

@@ -359,8 +359,8 @@ def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
     assert main(["list"]) == 255
     said = capsys.readouterr().err
     assert said.startswith("weaklink broke: ZeroDivisionError: division by zero (")
-    assert said.endswith(" (all of it: weaklink.log)\n")
-    assert "Traceback" in Path("weaklink.log").read_text()
+    assert said.endswith(" (all of it: results/weaklink.log)\n")
+    assert "Traceback" in Path("results/weaklink.log").read_text()
 
 
 @pytest.mark.parametrize(

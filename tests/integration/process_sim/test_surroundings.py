@@ -9,10 +9,11 @@ import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+from unittest import mock
 
 from tests.support.paths import ROOT
 from tests.support.simulated_program import alone
-from weaklink.harness.drivers.process_sim.driver import visible
+from weaklink.harness.drivers.process_sim.host import guest_environment
 
 HERE = {"PATH": os.environ["PATH"], "HOME": os.environ.get("HOME", "/")}
 ELSEWHERE = {
@@ -74,7 +75,9 @@ def test_a_program_cannot_tell_where_it_runs(tmp_path: Path) -> None:
         if environment is ELSEWHERE:
             py_compile.compile(str(folder / "own.py"))
         log, command = tmp_path / f"{name}.log", [sys.executable, "-c", TELLS]
-        alone(log, command, environment=visible(environment), folder=str(folder))
+        with mock.patch.dict(os.environ, environment, clear=True):
+            given = guest_environment({})
+        alone(log, command, environment=given, folder=str(folder))
         said.append(log.read_text())
     assert said[0] == said[1]
     assert "\nuser Linux" in said[0], said[0]

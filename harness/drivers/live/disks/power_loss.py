@@ -39,7 +39,9 @@ def cut(now: Path, synced: Path, torn: bool = False, share: float = 0.0) -> dict
 
 
 def _files(folder: Path) -> set[Path]:
-    return {path.relative_to(folder) for path in folder.rglob("*") if path.is_file()}
+    """Return the regular files. A symbolic link may lead to a file that is not the run's."""
+    files = (path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
+    return {path.relative_to(folder) for path in files}
 
 
 def _part(now: bytes, synced: bytes, share: float) -> bytes:

@@ -28,7 +28,7 @@ import uvloop
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.drivers.live.control_channel import Channel
-from weaklink.harness.drivers.live.hosts import agent_protocol
+from weaklink.harness.drivers.live.hosts import agent_protocol, unshare
 from weaklink.harness.drivers.live.hosts.host import Pipe
 from weaklink.harness.drivers.live.hosts.local import LocalHost, LocalRunning, Reaper
 
@@ -191,6 +191,7 @@ def main() -> None:
     os.environ.pop("PYTHONPATH", None)  # it names our modules, which are not for a plan's commands
     folder = Path(sys.argv[2])
     folder.mkdir(mode=0o700)
+    unshare.isolate_ipc(folder)
     output, complaints = os.dup(1), os.dup(2)
     log = os.open(folder / LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     os.dup2(log, 1)  # whatever is printed must not get into the answers

@@ -21,8 +21,14 @@ from typing import TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import control_channel
-from weaklink.harness.drivers.live.hosts import process_tree, unshare
+from weaklink.harness.drivers.live.hosts import process_tree, shared_memory, unshare
+from weaklink.harness.drivers.live.hosts.child_env import (
+    child_environment,
+    private_home,
+    set_run_variables,
+)
 from weaklink.harness.drivers.live.hosts.host import (
     GONE,
     RUNNING,
@@ -35,7 +41,8 @@ from weaklink.harness.drivers.live.hosts.host import (
     Pipe,
     Task,
 )
-from weaklink.harness.drivers.live.hosts.probe import for_command, path
+from weaklink.harness.drivers.live.hosts.probe import modules
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
 
@@ -102,6 +109,7 @@ class LocalHost(Here):
         command: tuple[str, ...] = task.argv
         if task.module:
             command = (sys.executable, "-P", "-m", task.module, task.name, *map(str, fds))
+        log_command(self.name, command)
         with (
             Path(task.log).open("ab") as log,
             process_tree.open_mark(mark) as marked,
@@ -131,7 +139,7 @@ class LocalHost(Here):
 
     def _run(self, command: Sequence[str], input: bytes, limit: float) -> CommandResult:
         """Run a command, which ends with the controller."""
-        environment = self._reaper.environment | for_command(command)
+        environment = self._reaper.environment | modules(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
             raise InfrastructureError(
                 f"{self.name}: there is no program {command[0]!r} here",
@@ -139,6 +147,7 @@ class LocalHost(Here):
                 host=self.name,
                 program=command[0],
             )
+        log_command(self.name, command)
         with unshare.within(self.network), unshare.shared_rights():
             process = subprocess.Popen(
                 command,
@@ -177,7 +186,7 @@ class LocalHost(Here):
         await asyncio.gather(*self._commands, return_exceptions=True)
         started, self._started = self._started, []
         if started:
-            await asyncio.to_thread(process_tree.end, [running.root for running in started])
+            await asyncio.to_thread(self._reaper.kill, [running.root for running in started])
         for running in started:
             running.bury()
         while self._to_undo:
@@ -258,7 +267,7 @@ class LocalRunning:
 
     async def make(self, state: str) -> None:
         """Have it and all its descendants be STOPPED, RUNNING or GONE."""
-        do = {STOPPED: process_tree.stop, RUNNING: process_tree.go_on, GONE: process_tree.end}[
+        do = {STOPPED: process_tree.stop, RUNNING: process_tree.go_on, GONE: self._reaper.kill}[
             state
         ]
         await asyncio.to_thread(do, [self.root])
@@ -267,7 +276,7 @@ class LocalRunning:
     async def reap(self) -> int:
         """Kill all that is still there, wait for its end, and return how it ended (-9: SIGKILL)."""
         if not self._is_gone and not self.is_over:
-            process_tree.end([self.root])  # in one go: nobody is to start its node again meanwhile
+            self._reaper.kill([self.root])  # in one go: nobody is to start its node again meanwhile
         return self.bury()
 
     def bury(self) -> int:
@@ -316,16 +325,24 @@ def peak_mb(pid: int) -> float:
 
 class Reaper:
     """The process that ends all others if the controller cannot: see reaper.py. Where somebody
-    kills it, another takes its place, and is told all that it was told."""
+    kills it, another takes its place, and is told all that it was told.
+
+    It also owns the run's scratch directory. `environment` is the base environment of the run's
+    processes on this machine."""
 
     def __init__(self) -> None:
-        self.environment = environment()
+        self._scratch = ScratchDirectory()
+        token = os.environ.get(TOKEN) or uuid.uuid4().hex
+        set_run_variables({**private_home(str(self._scratch.path)), TOKEN: token})
+        self.environment = child_environment(named=_python_variables())
         self._told: list[bytes] = []
         self._lock = threading.Lock()  # who tells it something, and who puts another in its place
         self._is_over = False
         self._begin()
         self._keeper = threading.Thread(target=self._keep, daemon=True)
         self._keeper.start()
+        for segment in shared_memory.list_segments():
+            self._tell(b"=%s\n" % segment.encode())
 
     def _begin(self) -> None:
         """Start the process."""
@@ -371,6 +388,15 @@ class Reaper:
         """End this process and its descendants when the controller is gone."""
         self._tell(b"+%d %s\n" % (root[0], root[1].encode()))
 
+    def kill(self, roots: Sequence[process_tree.Root]) -> None:
+        """Kill these process trees now, and remove their shared memory when the run ends.
+
+        Raises:
+            TimeoutError: If a process does not end.
+        """
+        for segment in process_tree.end(roots):
+            self._tell(b"*%s\n" % segment.encode())
+
     def forget(self, pid: int) -> None:
         """No longer end this process: it has ended, and its number may come to mean another."""
         self._tell(b"-%d\n" % pid)
@@ -399,15 +425,11 @@ class Reaper:
         if self._keeper.is_alive():
             self._process.kill()
             self._keeper.join()
+        set_run_variables({})
+        self._scratch.close()
 
 
-def environment() -> dict[str, str]:
-    """Children find the modules that the controller finds, a test's or a user's own too."""
+def _python_variables() -> dict[str, str]:
+    """Let children import the modules that the controller can import."""
     paths = [str(Path(p).resolve()) if not p else p for p in sys.path]
-    return {
-        **os.environ,
-        "PATH": path(),
-        "PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)),
-        "PYTHONUNBUFFERED": "1",
-        TOKEN: os.environ.get(TOKEN) or uuid.uuid4().hex,
-    }
+    return {"PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)), "PYTHONUNBUFFERED": "1"}

@@ -19,10 +19,12 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.drivers.live.hosts.local import LocalHost, Reaper
-from weaklink.harness.drivers.live.hosts.probe import for_command, which
+from weaklink.harness.drivers.live.hosts.probe import which
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.history.node_state import NodeId
 
@@ -54,9 +56,10 @@ def why_not_as_local() -> str:
     def tried() -> subprocess.CompletedProcess[str]:
         unshare.leave()
         command = ["sh", "-c", f"ip link set lo up; {shlex.join(loopback_nat.lay('127.0.0.1'))}"]
+        log_command("local", command)
         with unshare.shared_rights():
             return subprocess.run(
-                command, input=table, capture_output=True, text=True, env=for_command(command)
+                command, input=table, capture_output=True, text=True, env=child_environment()
             )
 
     try:

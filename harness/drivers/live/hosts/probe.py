@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from glob import glob
 from pathlib import Path
 
+from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.disks import seccomp
 
 LIMIT = 10.0  # seconds for one try
@@ -92,11 +93,6 @@ def path() -> str:
     return os.pathsep.join([os.environ.get("PATH", os.defpath), *BESIDE_PATH, own, *packaged])
 
 
-def for_command(command: Sequence[str]) -> dict[str, str]:
-    """The environment of a command that runs beside the nodes."""
-    return {**os.environ, "PATH": path(), **modules(command)}
-
-
 def modules(command: Sequence[str]) -> dict[str, str]:
     """The variables by which a program of the user's finds modules, though it runs in a folder of
     its own: those that are here, if the command names one (`uvicorn app:app`), and the project of
@@ -152,7 +148,9 @@ def _is_like_ours(python: str) -> bool:
     put a script in its place."""
     asked = "import sys; print(sys.prefix == sys.base_prefix, sys.implementation.cache_tag)"
     try:
-        said = subprocess.run([python, "-c", asked], capture_output=True, text=True).stdout
+        command = [python, "-c", asked]
+        log_command("local", command)
+        said = subprocess.run(command, capture_output=True, text=True).stdout
     except OSError:
         return False
     return said.split() == ["True", sys.implementation.cache_tag]
@@ -178,6 +176,7 @@ def _tried(command: Sequence[str], given: str = "") -> tuple[int, str]:
     program = which(command[0])
     if program is None:
         return 127, f"{command[0]} is not installed"
+    log_command("local", command)
     done = subprocess.run(
         [program, *command[1:]],
         input=given.encode(),

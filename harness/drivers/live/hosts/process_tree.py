@@ -20,6 +20,8 @@ import signal
 import time
 from collections.abc import Collection, Container, Iterable, Iterator
 
+from weaklink.harness.drivers.live.hosts.shared_memory import mapped_segments
+
 MARK = "WEAKLINK_NODE"  # a variable of a node's processes; its value is that node's alone
 LIMIT = 5.0  # seconds for all to be as they should be
 ENDING = 60.0  # for all to be gone: who waits for a slow disk cannot end before that has answered
@@ -58,14 +60,25 @@ def go_on(roots: Collection[Root]) -> None:
         _rest(until)
 
 
-def end(roots: Collection[Root]) -> None:
-    """Kill every process of these, and wait until all are gone. Raises TimeoutError."""
+def end(roots: Collection[Root]) -> set[str]:
+    """Kill these process trees, and wait until all their processes are gone.
+
+    Returns:
+        The shared memory segments that the processes had mapped.
+
+    Raises:
+        TimeoutError: If a process does not end.
+    """
     family, until = _Family(roots), time.monotonic() + ENDING
     with contextlib.suppress(TimeoutError):  # a child of one killed first might not be found
         _halt(family, SOON)
-    while living := family.look():
+    living = family.look()
+    segments = mapped_segments(living)
+    while living:
         _send(signal.SIGKILL, living)
         _rest(until)
+        living = family.look()
+    return segments
 
 
 def _halt(family: _Family, limit: float = LIMIT) -> dict[int, Process]:

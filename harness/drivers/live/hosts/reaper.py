@@ -1,11 +1,16 @@
 """The reaper: a process that ends every node and proxy when their controller is gone.
 
-It reads "+pid mark" and "-pid" lines from a pipe whose other end only the controller holds, and
-"!command" and "~command" lines: what is to be run at the end, and what is not any more (a JSON list
-of words). At the end of that file, however the controller died, it kills every process that it was
-told of and not told to forget, with all its descendants, stopped ones too, and then runs those
-commands, the last first. Started by path, not as a module: it needs little more than the standard
-library and must be up in a few milliseconds.
+It reads lines from a pipe whose other end only the controller holds:
+
+    +PID MARK    kill this process and its descendants
+    -PID         cancel that
+    !COMMAND     run this command (a JSON list); the last one runs first
+    ~COMMAND     cancel that
+    =SEGMENT     this shared memory existed before the run: never remove it
+    *SEGMENT     a killed process had this shared memory mapped: remove it
+
+It acts at the end of that input, however the controller died. It is started by path, not as a
+module: it needs little more than the standard library and must be up in a few milliseconds.
 """
 
 from __future__ import annotations
@@ -24,23 +29,50 @@ def main() -> None:
     for name in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(name, signal.SIG_IGN)
     # Import now: the file may be gone by the time the controller exits.
-    from weaklink.harness.drivers.live.hosts import process_tree
+    from weaklink.harness.drivers.live.hosts import process_tree, shared_memory
 
-    roots, commands = watch(int(sys.argv[1]))
-    if roots:
+    cleanup = watch(int(sys.argv[1]))
+    if cleanup.roots:
         try:
-            process_tree.end(list(roots.items()))
+            cleanup.mapped |= process_tree.end(list(cleanup.roots.items()))
         except TimeoutError:
             pass  # one that the machine does not let go of, even so
-    if commands:
-        undo(commands[::-1])
+    if leaked := cleanup.mapped - cleanup.preexisting:
+        shared_memory.remove_segments(leaked)
+    if cleanup.commands:
+        undo(cleanup.commands[::-1])
 
 
-def watch(controller: int) -> tuple[dict[int, str], list[bytes]]:
-    """The processes (their marks by pid) and the commands that are left when the controller is
-    gone."""
-    roots: dict[int, str] = {}
-    commands: list[bytes] = []
+class PendingCleanup:
+    """What the controller has asked the reaper to clean up."""
+
+    def __init__(self) -> None:
+        self.roots: dict[int, str] = {}  # marks, by pid
+        self.commands: list[bytes] = []
+        self.preexisting: set[str] = set()
+        self.mapped: set[str] = set()
+
+    def apply(self, line: bytes) -> None:
+        """Apply one line of input."""
+        kind, argument = line[:1], line[1:]
+        if kind == b"+":
+            pid, mark = argument.decode().split(" ")
+            self.roots[int(pid)] = mark
+        elif kind == b"-":
+            self.roots.pop(int(argument), None)
+        elif kind == b"!":
+            self.commands.append(argument)
+        elif kind == b"=":
+            self.preexisting.add(argument.decode())
+        elif kind == b"*":
+            self.mapped.add(argument.decode())
+        elif argument in self.commands:
+            self.commands.remove(argument)
+
+
+def watch(controller: int) -> PendingCleanup:
+    """Read standard input until the controller is gone."""
+    cleanup = PendingCleanup()
     rest = b""
     while True:
         # A fork of the controller could hold the pipe open: hence the look at the parent as well.
@@ -48,23 +80,14 @@ def watch(controller: int) -> tuple[dict[int, str], list[bytes]]:
         orphaned = os.getppid() != controller
         if not select.select([0], [], [], 0 if orphaned else LOOK_EVERY)[0]:
             if orphaned:
-                return roots, commands
+                return cleanup
             continue
         data = os.read(0, 4096)
         if not data:
-            return roots, commands
+            return cleanup
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
-            what, word = line[:1], line[1:]
-            if what == b"!":
-                commands.append(word)
-            elif what == b"+":
-                pid, mark = word.decode().split(" ")
-                roots[int(pid)] = mark
-            elif what == b"-":
-                roots.pop(int(word), None)
-            elif word in commands:
-                commands.remove(word)
+            cleanup.apply(line)
 
 
 def undo(commands: list[bytes]) -> None:

@@ -7,6 +7,7 @@ are real."""
 from __future__ import annotations
 
 import asyncio
+import os
 import pickle
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Mapping, Sequence
@@ -18,9 +19,15 @@ import msgspec
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
+from weaklink.harness.drivers.live.hosts.child_env import (
+    child_environment,
+    private_home,
+    set_run_variables,
+)
 from weaklink.harness.drivers.live.hosts.host import (
     GONE,
     CommandResult,
@@ -30,7 +37,6 @@ from weaklink.harness.drivers.live.hosts.host import (
     Pipe,
     Task,
 )
-from weaklink.harness.drivers.live.hosts.probe import for_command
 from weaklink.harness.drivers.live.network.fabric import Fabric
 from weaklink.harness.faults.injection import Roles
 from weaklink.harness.history.node_state import NodeId
@@ -67,6 +73,7 @@ class SimulatedHost(Here):
         """Start a program. Raises InfrastructureError."""
         assert pipe is None and task.argv, "only programs of others are simulated so"
         await self.call(host_files.make, task.folder)
+        log_command(f"simulated {self.name}", task.argv)
         return SimulatedRunning(self.name, ask("start", self.name, msgspec.structs.asdict(task)))
 
     async def run(
@@ -74,9 +81,10 @@ class SimulatedHost(Here):
     ) -> CommandResult:
         """Run a command as a child of the controller: Python takes part in the world, anything
         else has no network. Raises InfrastructureError."""
+        log_command(f"simulated {self.name}", command)
         try:
             child = await asyncio.create_subprocess_exec(
-                *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=for_command(command)
+                *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=child_environment(command)
             )
         except OSError as error:
             raise InfrastructureError(
@@ -120,6 +128,7 @@ class SimulatedHosts:
     token = ""
 
     def __init__(self, names: Sequence[NodeId], folder: Path) -> None:
+        set_run_variables(private_home(os.environ["TMPDIR"]))  # the simulator provides TMPDIR
         self.own: Host = SimulatedHost(CLIENTS, folder)
         self.of: Mapping[NodeId, Host] = {name: SimulatedHost(name, folder) for name in names}
 

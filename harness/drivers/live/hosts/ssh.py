@@ -16,6 +16,7 @@ import paramiko
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts import agent_protocol, upload
@@ -170,6 +171,7 @@ class SshHost:
         running = self._running[number] = RemoteRunning(number, self._agent, pipe)
         running.name = task.name
         controlled = pipe is not None
+        log_command(self.name, task.argv or ("python", "-m", task.module, task.name))
         try:
             running.pid = await self._agent.ask(
                 lambda n: agent_protocol.Begin(n, number, task, controlled)
@@ -184,6 +186,7 @@ class SshHost:
     ) -> CommandResult:
         """Run a short command to its end. Raises InfrastructureError."""
         words = tuple(command)
+        log_command(self.name, words)
         return CommandResult(
             *await self._agent.ask(lambda n: agent_protocol.Run(n, words, input, limit))
         )
@@ -243,6 +246,7 @@ class SshHost:
             self.name,
             self._there,
         ]
+        log_command(self.name, words)
         try:
             channel = transport.open_session(timeout=LIMIT)
             channel.exec_command(shlex.join(words))

@@ -13,13 +13,16 @@ from __future__ import annotations
 
 import ctypes
 import os
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from weaklink.harness.drivers.live.hosts.libc import call
 
 MOUNTS, USERS, NETWORK = 0x00020000, 0x10000000, 0x40000000  # CLONE_NEWNS, _NEWUSER, _NEWNET
+IPC = 0x08000000  # CLONE_NEWIPC
+SLAVE = 0x00080000 | 0x4000  # MS_SLAVE | MS_REC
 PRIVATE = 0x00040000 | 0x4000  # MS_PRIVATE | MS_REC
 ADMIN = 1 << 21  # CAP_SYS_ADMIN, among a process's rights
 VERSION = 0x20080522  # of the words in which rights are said
@@ -60,6 +63,27 @@ def _take_rights() -> None:
     Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
     Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
     call("mount", None, b"/", None, PRIVATE, None)  # what is mounted here is nobody else's
+
+
+def isolate_ipc(directory: Path) -> None:
+    """Give this thread and its future children private shared memory and mounts, if permitted.
+
+    The kernel frees System V objects, the contents of /dev/shm and new mounts when the last of
+    those processes ends. The thread cannot undo this, so it must belong to one run.
+
+    Args:
+        directory: The run's directory, which must stay visible.
+    """
+    import tempfile
+
+    if not has_rights():
+        return
+    needed = (directory, ".", tempfile.gettempdir(), sys.prefix, __file__)
+    with suppress(OSError):  # forbidden here: the reaper removes shared memory instead
+        call("unshare", IPC | MOUNTS)
+        call("mount", None, b"/", None, SLAVE, None)
+        if not any(Path(path).resolve().is_relative_to("/dev/shm") for path in needed):
+            call("mount", b"tmpfs", b"/dev/shm", b"tmpfs", 0, b"mode=1777")
 
 
 def leave() -> None:

@@ -29,6 +29,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError, shortened
+from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.hosts import bootstrap
 from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT
 
@@ -188,6 +189,7 @@ def run(
     name: str, transport: paramiko.Transport, command: str, text: str, limit: float = LIMIT
 ) -> tuple[int, str, str]:
     """The exit code, output and complaints of a command that is given this text."""
+    log_command(name, ["sh", "-c", command])
     try:
         channel = transport.open_session(timeout=LIMIT)
         channel.settimeout(limit)

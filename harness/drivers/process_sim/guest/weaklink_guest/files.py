@@ -46,7 +46,7 @@ def begin() -> None:
     (harness/drivers/process_sim/fs_isolation.py). The calls are the same where it does not: so is
     memory then."""
     view, here = os.path.join(os.path.dirname(channel.door), "ns"), os.getcwdb()
-    for kind in ("user", "mnt"):
+    for kind in ("user", "ipc", "mnt"):
         fd = _library.open(os.fsencode(f"{view}/{kind}"), os.O_RDONLY)
         is_in = not _library.setns(fd, 0)
         _library.close(fd)

@@ -1,0 +1,45 @@
+"""Search node logs with a user's regular expression, in bounded time."""
+
+from __future__ import annotations
+
+from time import process_time
+
+from weaklink.harness.base.errors import UserError
+
+# Processor time, in seconds. A pattern that does not backtrack needs microseconds for a line.
+INITIAL_BUDGET_S = 2.0
+BUDGET_PER_LINE_S = 0.001
+
+
+class PatternTimeout(UserError):
+    """A regular expression took too long, usually because of catastrophic backtracking."""
+
+
+class LogPattern:
+    """A regular expression whose searches share one time budget."""
+
+    def __init__(self, pattern: str) -> None:
+        import regex  # unlike `re`, it can interrupt a search
+
+        self.pattern = pattern
+        self._search = regex.compile(pattern).search
+        self._budget_s = INITIAL_BUDGET_S
+
+    def search(self, line: str) -> str | None:
+        """Return the first match in `line`, or None.
+
+        Raises:
+            PatternTimeout: If the budget is used up.
+        """
+        self._budget_s = min(max(self._budget_s, 0.0) + BUDGET_PER_LINE_S, INITIAL_BUDGET_S)
+        started = process_time()
+        try:
+            match = self._search(line, timeout=self._budget_s)
+        except TimeoutError:
+            raise PatternTimeout(
+                f"the log pattern {self.pattern!r} takes too long to search. Avoid nested "
+                "repetition such as (\\w+\\s*)+; write [\\w\\s]+ instead"
+            ) from None
+        finally:
+            self._budget_s -= process_time() - started
+        return None if match is None else str(match[0])

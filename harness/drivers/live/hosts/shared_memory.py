@@ -1,0 +1,67 @@
+"""Find and remove the shared memory that killed processes leave behind.
+
+A run normally has private shared memory (`unshare.isolate_ipc`), which the kernel frees. On
+machines that forbid namespaces, the reaper removes the segments that were created during the run
+and that its processes had mapped when they were killed.
+
+A segment is identified as "posix:INODE" for a file in /dev/shm, or as "sysv:ID". The reaper imports
+this module, so it uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+DIRECTORY = "/dev/shm"
+IPC_RMID = 0
+
+
+def list_segments() -> set[str]:
+    """Return all segments that exist now."""
+    return {*_posix_segments(), *_sysv_segments()}
+
+
+def mapped_segments(pids: Iterable[int]) -> set[str]:
+    """Return the segments that these processes have mapped."""
+    found = set()
+    for pid in pids:
+        with suppress(OSError), open(f"/proc/{pid}/maps", errors="replace") as maps:
+            for line in maps:
+                if f" {DIRECTORY}/" in line:
+                    found.add(f"posix:{line.split()[4]}")
+                elif " /SYSV" in line:
+                    found.add(f"sysv:{line.split()[4]}")
+    return found
+
+
+def remove_segments(segments: Collection[str]) -> None:
+    """Remove those of the segments that still exist."""
+    from weaklink.harness.drivers.live.hosts import libc
+
+    for segment, path in _posix_segments().items():
+        if segment in segments:
+            with suppress(OSError):
+                os.unlink(path)
+    for segment, identifier in _sysv_segments().items():
+        if segment in segments:
+            with suppress(OSError):
+                libc.call("shmctl", identifier, IPC_RMID, None)
+
+
+def _posix_segments() -> dict[str, str]:
+    try:
+        with os.scandir(DIRECTORY) as entries:
+            return {f"posix:{entry.inode()}": entry.path for entry in entries}
+    except OSError:
+        return {}
+
+
+def _sysv_segments() -> dict[str, int]:
+    try:
+        with open("/proc/sysvipc/shm") as table:
+            identifiers = [int(row.split()[1]) for row in table.readlines()[1:]]
+    except OSError:
+        return {}
+    return {f"sysv:{identifier}": identifier for identifier in identifiers}
