@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from weaklink.harness.plan.rename_rules import (
+    RemovedOption,
     RenamedComponent,
     RenamedKey,
     RenamedValue,
@@ -57,7 +58,9 @@ _TOP_LEVEL: tuple[RenameRule, ...] = (
 
 
 # Options of drivers.
-_DRIVERS: tuple[RenameRule, ...] = ()
+_DRIVERS: tuple[RenameRule, ...] = (
+    RemovedOption(Scope.PLAN, "driver_options.disk", "use `own`, the FUSE backend", value="lazyfs"),
+)
 
 
 # Options of the bundled systems.

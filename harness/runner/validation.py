@@ -278,7 +278,7 @@ def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
         if fault.name == "corrupt":
             what = f"nobody but {name!r} knows its records, and how a node comes back without them"
             yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
-        if fault.name in ("slow-disk", "fill-disk") and disk in ("lazyfs", "syscalls"):
+        if fault.name in ("slow-disk", "fill-disk") and disk == "syscalls":
             yield (
                 field,
                 f"{disk} knows no {fault.name}: `driver_options: {{disk: own}}`, or leave it out",

@@ -14,8 +14,8 @@ from weaklink.harness.plan.ssh_target import Access
 
 AUTO, PROXY, NFT = "auto", "proxy", "nft"
 FABRICS = (AUTO, PROXY, NFT)
-OWN, LAZYFS, SYSCALLS = "own", "lazyfs", "syscalls"
-DISKS = (AUTO, LAZYFS, OWN, SYSCALLS)
+OWN, SYSCALLS = "own", "syscalls"
+DISKS = (AUTO, OWN, SYSCALLS)
 NETWORK = "10.77.0.0/16"
 
 
@@ -26,7 +26,7 @@ class Options(Struct, frozen=True):
     they are asked what they hold.
 
     `fabric`: what lies between the nodes, the harness's proxy, or the hosts' packet filter; auto
-    chooses. `disk`: how disks of databases are broken, by a file system of our own or LazyFS, or by
+    chooses. `disk`: how disks of databases are broken, by a file system of our own, or by
     the programs' syscalls; auto chooses. `network`: namespaces take a free /24 of it. How remote
     hosts are logged in on is said by words of its own (harness.plan.ssh_target).
     """

@@ -103,9 +103,14 @@ def test_a_wiped_node_has_nothing_left_on_a_disk_that_can_be_broken(
     assert not left_after(token, 5)
 
 
-def test_lazyfs_is_refused_where_it_cannot_do_what_a_plan_asks_for() -> None:
-    with pytest.raises(PlanError, match="lazyfs knows no fill-disk: `options:"):
-        load_plan(KNOWN / "redis-full-disk.yaml", ["driver_options.disk=lazyfs"])
+def test_a_backend_is_refused_for_a_fault_that_it_cannot_inject() -> None:
+    with pytest.raises(PlanError, match="fill-disk"):
+        load_plan(KNOWN / "redis-full-disk.yaml", ["driver_options.disk=syscalls"])
+
+
+def test_the_removed_lazyfs_backend_is_an_error_that_names_its_replacement() -> None:
+    with pytest.raises(PlanError, match="FUSE"):
+        load_plan(KNOWN / "redis-unsynced.yaml", ["driver_options.disk=lazyfs"])
 
 
 @pytest.mark.real
@@ -115,7 +120,6 @@ def test_lazyfs_is_refused_where_it_cannot_do_what_a_plan_asks_for() -> None:
     "disk",
     [
         pytest.param("own", marks=pytest.mark.needs("disks of databases")),
-        pytest.param("lazyfs", marks=pytest.mark.needs("disks of databases by LazyFS")),
         pytest.param("syscalls", marks=pytest.mark.needs("power cuts of databases")),
     ],
 )

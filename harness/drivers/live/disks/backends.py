@@ -1,10 +1,9 @@
 """The disks of nodes that are somebody else's programs: a file system around each one's data, for
 as long as the node is there, and only where a plan breaks disks.
 
-It is one of our own (unsynced.py), or LazyFS (lazyfs.py), which can lose and tear what was not
-synced, and nothing else. So can the machine's own disk, where a program's syncs are watched
-(syscalls.py), which takes nothing that a machine may lack. In a simulated world it is simulated,
-too (simulated.py).
+The FUSE backend (fuse.py) supports all disk faults. The seccomp backend (seccomp.py) watches a
+program's syncs on the machine's own disk: it needs no packages, but can only lose and tear unsynced
+writes. Simulated programs get a simulated disk (simulated.py).
 """
 
 from __future__ import annotations
@@ -18,17 +17,16 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import Crash, FillDisk, Nemesis, SlowDisk
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_file import words
-from weaklink.harness.drivers.live.disks import fuse, lazyfs, seccomp, simulated
+from weaklink.harness.drivers.live.disks import fuse, seccomp, simulated
 from weaklink.harness.drivers.live.disks.wal import FILE, REFUSED
 from weaklink.harness.drivers.live.hosts.host import STOP_LIMIT, Host, Running, Task
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.options import AUTO, LAZYFS, OWN, SYSCALLS
+from weaklink.harness.drivers.live.options import AUTO, OWN, SYSCALLS
 from weaklink.harness.history.node_state import NodeId
 
 SIMULATED = SimulatedHosts.kind
 MODULES = {  # the first is taken that is there
-    LAZYFS: lazyfs,
     OWN: fuse,
     SYSCALLS: seccomp,
     SIMULATED: simulated,

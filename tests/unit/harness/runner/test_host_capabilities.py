@@ -82,13 +82,6 @@ def test_a_kernel_without_netem_says_what_delays_messages_instead() -> None:
     )
 
 
-def test_disks_are_broken_without_lazyfs_too() -> None:
-    found = rows(everything(lazyfs="no `lazyfs` on the path"))
-    assert row("disks of databases", found).able
-    without = row("disks of databases by LazyFS", found)
-    assert not without.able and "a file system of our own" in without.less
-
-
 def test_a_host_needs_no_client_library_and_starts_no_worlds() -> None:
     found = rows(everything(kazoo="no", httpx="no", redis="no"), is_controller=False)
     assert all(r.able for r in found)
