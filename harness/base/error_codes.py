@@ -17,6 +17,8 @@ class ErrorCode(StrEnum):
     IMPORT_FAILED = "import-failed"
     RESULTS_UNREADABLE = "results-unreadable"
     RESULTS_UNWRITABLE = "results-unwritable"
+    FOREIGN_FILE = "foreign-file"
+    PATTERN_TIMEOUT = "pattern-timeout"
 
     # Nodes
     NODE_CRASHED = "node-crashed"
@@ -60,6 +62,7 @@ class ErrorCode(StrEnum):
     CLEANUP_TIMEOUT = "cleanup-timeout"
     RUN_CLOSED = "run-closed"
     OPEN_FILE_LIMIT = "open-file-limit"
+    NAMESPACES_UNAVAILABLE = "namespaces-unavailable"
     DISK_FULL = "disk-full"
 
     # Network

@@ -7,6 +7,9 @@ from pathlib import Path
 
 NETEM_CURE = "a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2"
 
+NAMESPACES_HINT = "allow user namespaces (Docker: --security-opt seccomp=unconfined)"
+NON_ROOT_HINT = f"run Weaklink as an ordinary user (Docker: --user), or {NAMESPACES_HINT}"
+
 
 def apt(*packages: str) -> str:
     """Return the command that installs these packages on Debian and its derivatives."""

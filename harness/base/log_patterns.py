@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from time import process_time
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 
 # Processor time, in seconds. A pattern that does not backtrack needs microseconds for a line.
@@ -13,6 +14,8 @@ BUDGET_PER_LINE_S = 0.001
 
 class PatternTimeout(UserError):
     """A regular expression took too long, usually because of catastrophic backtracking."""
+
+    code: str = ErrorCode.PATTERN_TIMEOUT
 
 
 class LogPattern:
@@ -37,8 +40,8 @@ class LogPattern:
             match = self._search(line, timeout=self._budget_s)
         except TimeoutError:
             raise PatternTimeout(
-                f"the log pattern {self.pattern!r} takes too long to search. Avoid nested "
-                "repetition such as (\\w+\\s*)+; write [\\w\\s]+ instead"
+                f"the log pattern {self.pattern!r} takes too long to search. Avoid repeating a "
+                "group that can match the same text in several ways, such as (a|aa)+"
             ) from None
         finally:
             self._budget_s -= process_time() - started

@@ -28,7 +28,13 @@ from weaklink.harness.store.run_result import OF_THE_END, Judged
 SYSTEM, PLAN, HARNESS, MACHINE = "system", "plan", "harness", "machine"
 
 _EXHAUSTION_CODES = frozenset(
-    {ErrorCode.DISK_FULL, ErrorCode.NO_FREE_PORTS, ErrorCode.OPEN_FILE_LIMIT, ErrorCode.PORT_IN_USE}
+    {
+        ErrorCode.DISK_FULL,
+        ErrorCode.NAMESPACES_UNAVAILABLE,
+        ErrorCode.NO_FREE_PORTS,
+        ErrorCode.OPEN_FILE_LIMIT,
+        ErrorCode.PORT_IN_USE,
+    }
 )
 _EXHAUSTION_ERRNOS = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.EADDRINUSE}

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from weaklink.harness.base.install_hints import NETEM_CURE, apt, pip
+from weaklink.harness.base.install_hints import NETEM_CURE, NON_ROOT_HINT, apt, pip
 
 Findings = Mapping[str, Sequence[str]]  # by name: "yes" or "no", and what was seen
 
@@ -55,6 +55,7 @@ def _pip_package(name: str, package: str) -> Need:
 
 
 ROOT = Need("root", "log in as root")
+NON_ROOT = Need("non-root", NON_ROOT_HINT)
 ALLOWED = "docs/reference/network.md says what allows it, also without root"
 IP = _apt_package("ip", "iproute2")
 NFT = _apt_package("nft", "nftables")
@@ -124,6 +125,7 @@ PROGRAMS: Mapping[str, tuple[Need, ...]] = {
         _apt_package("rsync", "rsync"),
     ),
 }
+REFUSE_ROOT = frozenset({"postgres", "patroni", "galera"})
 LIBRARIES: Mapping[str, Need] = {
     "zookeeper-server": _pip_package("kazoo", "kazoo"),
     "etcd": _pip_package("httpx", "httpx"),
@@ -147,7 +149,9 @@ def rows(findings: Findings, *, is_controller: bool = True) -> list[Row]:
     ]
     for name, needs in PROGRAMS.items():
         library = (LIBRARIES[name],) if is_controller else ()
-        table.append(_row(Ability(DATABASES, f"system: {name}", (*needs, *library)), findings))
+        user = (NON_ROOT,) if name in REFUSE_ROOT else ()
+        ability = Ability(DATABASES, f"system: {name}", (*needs, *library, *user))
+        table.append(_row(ability, findings))
     return table
 
 

@@ -10,6 +10,7 @@ import os
 import re
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 
 HEAD_BYTES = 1024
@@ -29,6 +30,8 @@ _MARKER = ".weaklink"
 
 class ForeignFileError(UserError):
     """Weaklink would have to replace or delete a file that it did not create."""
+
+    code: str = ErrorCode.FOREIGN_FILE
 
 
 def check_results_directory(results: Path) -> None:

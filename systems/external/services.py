@@ -297,7 +297,9 @@ class Services(ExternalSystem):
 
     async def dump(self, me: NodeAddress) -> Any:
         """What it holds, of the service that clients turn to."""
-        return await fetch_state(self.service_of(me.name), me) if me.name in self.nodes else None
+        if not self._has_dumps or me.name not in self.nodes:
+            return None
+        return await fetch_state(self.service_of(me.name), me)
 
     async def open_client(
         self,

@@ -21,7 +21,6 @@ from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
 from weaklink.harness.drivers.live.hosts.namespaces import why_not_as_local
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.parser import HOSTS
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import HOSTS
 from weaklink.harness.plan.ssh_target import remote

@@ -7,15 +7,12 @@ import asyncio
 import contextlib
 import gc
 import os
-import resource
 import socket
 import sys
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
-
-from weaklink.harness.base.error_codes import ErrorCode
 
 try:
     from uvloop import new_event_loop
@@ -41,20 +38,6 @@ async def _serve(serve: Callable[[], tuple[Channel, Awaitable[None] | None]], fd
     loop = asyncio.get_running_loop()
     await loop.create_unix_connection(lambda: channel, sock=socket.socket(fileno=fd))
     await (work if work is not None else asyncio.Event().wait())
-
-
-def allow_files(count: int) -> None:
-    """Have this process be allowed so many open files at a time. Raises InfrastructureError where
-    the machine does not."""
-    now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if count <= now or now == resource.RLIM_INFINITY:
-        return
-    if count > most != resource.RLIM_INFINITY:
-        what = f"only {most} files may be open at a time (ulimit -n)"
-        raise InfrastructureError(
-            f"{what}, and this run needs {count} or more", code=ErrorCode.OPEN_FILE_LIMIT
-        )
-    resource.setrlimit(resource.RLIMIT_NOFILE, (count, most))
 
 
 def leave() -> None:

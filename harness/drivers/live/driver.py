@@ -34,11 +34,12 @@ from weaklink.harness.contracts.nemesis import (
     Outcome,
 )
 from weaklink.harness.contracts.system import everyone
-from weaklink.harness.drivers.live.child_runtime import allow_files, fresh_loop, run_folder
+from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
 from weaklink.harness.drivers.live.clocks import STILL, Timers
 from weaklink.harness.drivers.live.environment import Stage
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
+from weaklink.harness.drivers.live.open_files import allow_files
 from weaklink.harness.faults.injection import injection
 from weaklink.harness.history.op import Op
 

@@ -99,10 +99,13 @@ class ExternalLauncher:
         service, folder = self._database.service_of(member.name), member.folder
         await member.host.call(host_files.make, member.data)
         for name, text in {**spec.files, "command": shlex.join(spec.argv)}.items():
-            await member.host.call(host_files.write, f"{folder}/{name}", text.encode())
-        argv = (*prefix, *(AS_NOBODY if service.node_settings.run_as_non_root else ()), *spec.argv)
+            await member.host.call(host_files.write_inside, folder, name, text.encode())
+        as_nobody = service.node_settings.run_as_non_root
+        argv = (*prefix, *(AS_NOBODY if as_nobody else ()), *spec.argv)
         is_beside = service.capabilities.simulation is SimulationSupport.NATIVE_SERVER
-        return await member.start(spec.environment, argv=argv, cwd=folder, is_beside=is_beside)
+        return await member.start(
+            spec.environment, argv=argv, cwd=folder, is_beside=is_beside, as_nobody=as_nobody
+        )
 
     def _layout(self, member: Member) -> Laid:
         """Return a node's own address, the addresses of its peers, and its directory."""

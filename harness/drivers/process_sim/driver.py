@@ -27,11 +27,12 @@ from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
 from weaklink.harness.contracts.system import System, everyone
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Task
+from weaklink.harness.drivers.live.hosts.probe import check_can_drop_root
 from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, step, told
 from weaklink.harness.drivers.process_sim.disk import Disk
 from weaklink.harness.drivers.process_sim.fs_isolation import Apart
 from weaklink.harness.drivers.process_sim.host import Process, guest_environment
-from weaklink.harness.drivers.process_sim.native_server import Beside
+from weaklink.harness.drivers.process_sim.native_server import Beside, check_namespaces
 from weaklink.harness.drivers.process_sim.simulator import CONTROLLER, World
 from weaklink.harness.drivers.sim.options import Options
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
@@ -252,6 +253,10 @@ class _Run:
         if not task.is_beside:
             self._given.setdefault(Path(task.folder), {*OURS, *os.listdir(task.folder)})
         try:
+            if task.is_beside:
+                check_namespaces(task.name)
+            elif task.as_nobody:
+                check_can_drop_root(task.name)
             process = self._world.start(
                 host, task.argv, given, folder=task.cwd, log=task.log, name=task.name, kind=kind
             )

@@ -24,9 +24,11 @@ from typing import Any
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.install_hints import NAMESPACES_HINT
 from weaklink.harness.drivers.live import clocks, faketime
 from weaklink.harness.drivers.live.control_file import mapped
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
+from weaklink.harness.drivers.live.hosts.probe import unshare_error
 from weaklink.harness.drivers.live.native_build import built
 from weaklink.harness.drivers.process_sim.disk import Disk
 from weaklink.harness.drivers.process_sim.host import OWN_HOME, PATIENCE, Host, Item, Process
@@ -52,6 +54,16 @@ APART = (
 )
 
 Frame = tuple[str, Nanos | None, list[Item]]
+
+
+def check_namespaces(server: str) -> None:
+    """Raise InfrastructureError if this machine forbids the namespaces that a server needs."""
+    if error := unshare_error("--pid", "--ipc", "--fork"):
+        raise InfrastructureError(
+            f"{server} cannot be simulated on this machine ({error}): {NAMESPACES_HINT}, "
+            "or use --driver live as an ordinary user",
+            code=ErrorCode.NAMESPACES_UNAVAILABLE,
+        )
 
 
 class _Line:

@@ -22,6 +22,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.native_build import built
+from weaklink.harness.drivers.live.open_files import allow_files
 from weaklink.harness.drivers.process_sim import seccomp
 from weaklink.harness.drivers.process_sim.fork_server import INSIDE, VARIABLE
 from weaklink.harness.drivers.process_sim.guest_requests import (
@@ -39,6 +40,7 @@ CONTROLLER = "the controller"  # The name of the only process that is not under 
 # Interpreter flags that prevent the guest code from being loaded.
 ISOLATING_FLAGS = re.compile(r"python[\d.]*(?: -[bBOPsu]+)* (-[bBOPsu]*[IES]\w*)(?: |$)")
 PARTLY = "clocks, sleeps and connections of C code are not simulated"
+MIN_OPEN_FILES = 1000  # Guests use descriptors 900 to 999 to talk to the simulator.
 
 
 class World:
@@ -68,6 +70,7 @@ class World:
         depth: int = 0,
         choices: Mapping[str, int] | None = None,
     ) -> None:
+        allow_files(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0
         self._fsync, self._date = fsync, date

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import fcntl
 import os
-import shutil
 import socket
 import tempfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
+
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory, remove_tree
 
 PREFIX = "weaklink-world-"
 SOCKET_NAME = "door"
@@ -19,12 +20,13 @@ ACCEPT_TIMEOUT_S = 0.05
 class Workspace:
     """A locked temporary directory with a listening socket. The creator must call `close`.
 
-    Creating one also removes the workspaces that killed simulations have left behind.
+    Creating one also removes the workspaces that were left behind when a machine crashed.
     """
 
     def __init__(self) -> None:
         _remove_abandoned()
-        self.path = tempfile.mkdtemp(prefix=PREFIX, dir=_parent_directory())
+        self._directory = ScratchDirectory(PREFIX, _parent_directory())
+        self.path = str(self._directory.path)
         self._lock = os.open(self.path, os.O_RDONLY)
         fcntl.flock(self._lock, fcntl.LOCK_EX)
         self.socket_path = f"{self.path}/{SOCKET_NAME}"
@@ -39,12 +41,15 @@ class Workspace:
             connection, _ = self._listener.accept()
         except TimeoutError:
             return None
-        return int.from_bytes(connection.recv(4), "little"), connection
+        if not (number := connection.recv(4)):  # the guest ended during its start-up
+            connection.close()
+            return None
+        return int.from_bytes(number, "little"), connection
 
     def close(self) -> None:
         """Close the socket and remove the directory."""
         self._listener.close()
-        _remove_tree(self.path)
+        self._directory.close()
         os.close(self._lock)
 
 
@@ -64,14 +69,4 @@ def _remove_abandoned() -> None:
             stack.callback(os.close, lock)
             if os.fstat(lock).st_uid == os.geteuid() and (directory / SOCKET_NAME).is_socket():
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                _remove_tree(str(directory))
-
-
-def _remove_tree(root: str) -> None:
-    """Remove a tree, including overlayfs work directories, which even their owner cannot read."""
-    for parent, names, _ in os.walk(root):
-        for path in (Path(parent, name) for name in names):
-            if not (path.is_symlink() or os.access(path, os.R_OK | os.W_OK | os.X_OK)):
-                with suppress(OSError):
-                    path.chmod(0o700)
-    shutil.rmtree(root, ignore_errors=True)
+                remove_tree(directory)

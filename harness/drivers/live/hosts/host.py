@@ -48,6 +48,7 @@ class Task(Struct, frozen=True, kw_only=True):
     stdio: tuple[int, int] | None = None
     mounts: bool = False
     is_beside: bool = False
+    as_nobody: bool = False  # as root, `argv` needs a user namespace
 
 
 class Pipe(Struct, frozen=True):

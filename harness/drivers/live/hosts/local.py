@@ -41,7 +41,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     Pipe,
     Task,
 )
-from weaklink.harness.drivers.live.hosts.probe import modules
+from weaklink.harness.drivers.live.hosts.probe import check_can_drop_root, modules
 from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
@@ -80,6 +80,8 @@ class LocalHost(Here):
             raise InfrastructureError(
                 f"{self.name}: the run is over", code=ErrorCode.RUN_CLOSED, host=self.name
             )
+        if task.as_nobody:
+            check_can_drop_root(task.name)
         mark = uuid.uuid4().hex
         our_end, their_end = socket.socketpair() if pipe is not None else (None, None)
         try:

@@ -16,6 +16,9 @@ from collections.abc import Callable, Iterator, Sequence
 from glob import glob
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.install_hints import NON_ROOT_HINT
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.disks import seccomp
 
@@ -189,6 +192,28 @@ def _apart(command: Sequence[str], given: str = "") -> tuple[int, str]:
     return _tried(["unshare", *flags, *command], given)
 
 
+@functools.cache
+def unshare_error(*flags: str) -> str:
+    """Return why `unshare` cannot start a program as `nobody` with these flags, or "" if it can."""
+    code, output = _tried(["unshare", "--user", "--map-user=65534", *flags, "true"])
+    return (output or f"exit code {code}") if code else ""
+
+
+def _non_root() -> Seen:
+    error = unshare_error() if os.geteuid() == 0 else ""
+    return not error, error and f"it does not run as root, and cannot drop root here ({error})"
+
+
+def check_can_drop_root(program: str) -> None:
+    """Raise InfrastructureError if a program that refuses to run as root cannot be started."""
+    is_possible, problem = _non_root()
+    if not is_possible:
+        raise InfrastructureError(
+            f"{program} cannot be started: {problem}: {NON_ROOT_HINT}",
+            code=ErrorCode.NAMESPACES_UNAVAILABLE,
+        )
+
+
 def _version(*command: str) -> Callable[[], Seen]:
     """A look at a program's version."""
 
@@ -286,6 +311,7 @@ def _library(name: str) -> Callable[[], Seen]:
 LOOKS: dict[str, Callable[[], Seen]] = {
     "python": _python,
     "root": _root,
+    "non-root": _non_root,
     "ip": _version("ip", "-V"),
     "networks": _networks(),
     "networks-as-local": _networks("as local"),

@@ -275,3 +275,15 @@ def test_each_service_has_a_leader_of_its_own() -> None:
     system = build.system(SystemSpec("services", 2, {"services": services}))
     roles = [asyncio.run(system.role(NodeAddress(node, "", {}))) for node in ("a1", "b1")]  # type: ignore[attr-defined]
     assert roles == [Role("leader", 1, 0), Role("leader", 1, 1)]
+
+
+def test_a_pattern_that_backtracks_is_reported_and_other_patterns_still_match(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.base.log_patterns.INITIAL_BUDGET_S", 0.2)
+    listener = listening(tmp_path, Logs(forbid=("^(a|aa)+$", "panic")))
+    append(tmp_path / "n1" / "node.log", f"{'a' * 200}!\n" * 1000 + "panic\n")
+    listener.look(1)
+    timed_out, found = listener.close()
+    assert timed_out.value is None and timed_out.error
+    assert found.value["pattern"] == "panic"

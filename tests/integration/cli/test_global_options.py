@@ -1,0 +1,83 @@
+"""--version, -q, -v and shell completion."""
+
+from __future__ import annotations
+
+import logging
+import os
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+from weaklink.harness.base.log import LOGGER, log_command, log_to_stderr, redacting
+from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.external_system import secret
+
+PLAN = "{system: toy, nodes: 1, workload: register, time_limit: 1s, recovery_time: 0s}"
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "plan.yaml").write_text(PLAN)
+    monkeypatch.chdir(tmp_path)
+
+
+def test_version_is_that_of_the_project(capsys: pytest.CaptureFixture[str]) -> None:
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert main(["--version"]) == 0
+    assert capsys.readouterr().out == f"weaklink {version}\n"
+
+
+@pytest.mark.parametrize("words", [["-q", "run", "plan.yaml"], ["run", "plan.yaml", "--quiet"]])
+def test_quiet_hides_runs_that_pass(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(words) == 0
+    assert tuple(capsys.readouterr()) == ("", "")
+    assert LOGGER.level == logging.NOTSET and not LOGGER.handlers
+
+
+def test_quiet_shows_runs_that_fail(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["-q", "run", "plan.yaml", "--set", "expect.linearizable=invalid"]) != 0
+    assert "plan.yaml" in capsys.readouterr().out
+
+
+def test_verbose_shows_the_commands_of_worker_processes() -> None:
+    command = [sys.executable, "-m", "weaklink.harness.cli.main", "-v", "run", "plan.yaml"]
+    command += ["--driver", "live", "--test-count", "2", "--jobs", "2"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.stderr.count("node_main n1") == 2, done.stderr
+
+
+def test_logged_commands_hold_no_secrets_or_control_characters(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    log_to_stderr(logging.DEBUG)
+    try:
+        with redacting(lambda text: text.replace("it's secret", "KEY")):
+            log_command("local", ["x", "it's secret", secret(), "redis://:pw@h/0", "\x1b[2J"])
+    finally:
+        log_to_stderr(logging.NOTSET)
+    assert capsys.readouterr().err.endswith("local: x KEY '***' 'redis://:***@h/0' '\\x1b[2J'\n")
+
+
+@pytest.mark.parametrize(
+    ("typed", "expected"), [("weaklink vali", "validate"), ("weaklink run --verb", "--verbose")]
+)
+def test_bash_completes_commands_and_options(
+    typed: str, expected: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("_WEAKLINK_COMPLETE", "complete_bash")
+    monkeypatch.setenv("COMP_WORDS", typed)
+    monkeypatch.setenv("COMP_CWORD", str(typed.count(" ")))
+    assert main([]) == 0
+    assert capsys.readouterr().out.split() == [expected]
+
+
+def test_show_completion_prints_a_script_for_the_calling_shell() -> None:
+    command = ["bash", "-c", '"$0" -m weaklink.harness.cli.main --show-completion; exit $?']
+    done = subprocess.run(
+        [*command, sys.executable], env=os.environ, capture_output=True, text=True
+    )
+    assert done.returncode == 0 and "_WEAKLINK_COMPLETE=complete_bash" in done.stdout

@@ -1,0 +1,242 @@
+"""A run does not see the user's environment, damage the user's files or leave anything behind."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK
+from weaklink.harness.drivers.live.hosts import shared_memory, unshare
+
+WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
+DRIVERS = ("live", "sim")
+SECRET = "invented-key-4711"
+
+# An HTTP server that first runs the code in its second argument.
+SERVER = """
+import os, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+exec(bytes.fromhex(sys.argv[2]))
+class Handler(BaseHTTPRequestHandler):
+    def log_message(self, *_): pass
+    def do_GET(self):
+        self.send_response(200); self.send_header("Content-Length", 1); self.end_headers()
+        self.wfile.write(b"1")
+HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+"""
+# Writes its environment to the file in its first argument.
+DUMP = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
+# Runs a command with unshare(2) forbidden, as in a default Docker container.
+WITHOUT_NAMESPACES = """
+import ctypes, os, platform, struct, sys
+libc, unshare = ctypes.CDLL(None), {"x86_64": 272, "aarch64": 97}[platform.machine()]
+steps = [(0x20, 0, 0, 0), (0x15, 0, 1, unshare), (6, 0, 0, 0x50001), (6, 0, 0, 0x7FFF0000)]
+code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+libc.prctl(38, 1, 0, 0, 0)
+assert not libc.prctl(22, 2, struct.pack("HxxxxxxP", len(steps), ctypes.addressof(code)), 0, 0)
+os.execv(sys.argv[1], sys.argv[1:])
+"""
+CONFINED = (sys.executable, "-c", WITHOUT_NAMESPACES)
+LEAK = """
+import ctypes, mmap
+shared = open("/dev/shm/{name}", "w+b"); shared.truncate(4096)
+mapping = mmap.mmap(shared.fileno(), 0)
+libc = ctypes.CDLL(None)
+libc.shmat(libc.shmget({key}, 4096, 0o1600), None, 0)
+open(os.environ["TMPDIR"] + "/litter", "w").close()
+print("leaked", flush=True)
+"""
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "server.py").write_text(SERVER)
+    (tmp_path / "dump.py").write_text(DUMP)
+    monkeypatch.chdir(tmp_path)
+
+
+def write_plan(
+    setup: str = "", service: dict[str, Any] | None = None, others: Any = None, **plan: Any
+) -> None:
+    command = [sys.executable, "server.py", "{client}", f"{setup.encode().hex()} "]
+    plan = {
+        "system": {"services": {"api": {"command": command, **(service or {})}, **(others or {})}},
+        "workload": {"operations": {"ping": {"get": "/"}}},
+        "properties": [{"it answers": {"in the end": {"get": "/", "finds": 1}}}],
+        "time_limit": "1s",
+        "recovery_time": "0s",
+        **plan,
+    }
+    Path("plan.yaml").write_text(yaml.safe_dump(plan))
+
+
+def run_plan(
+    driver: str, *options: str, prefix: tuple[str, ...] = (), **variables: str
+) -> subprocess.CompletedProcess[str]:
+    command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver, *options]
+    return subprocess.run(command, env={**os.environ, **variables}, capture_output=True, text=True)
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 90
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -> None:
+    # Simulated programs can write only to the run directory, which `current` links to.
+    def dump(name: str) -> list[str]:
+        here = Path.cwd()
+        return [sys.executable, f"{here}/dump.py", f"{here}/results/current/{name}.env"]
+
+    write_plan(
+        f"import runpy; sys.argv.insert(1, {dump('node')[2]!r}); "
+        f"runpy.run_path({dump('node')[1]!r}); del sys.argv[1]",
+        {"environment": {"NAMED": "1"}},
+        {"migrate": {"command": [*dump("job"), "${PASSWORD}"], "once": True}},
+        workload={"operations": {"ping": {"get": "/"}, "call": {"run": dump("client")}}},
+        nemesis=[{"fault": "exec", "command": dump("fault"), "at": "100ms"}],
+        concurrency=1,
+        rate=20,
+    )
+
+    done = run_plan(driver, "-v", DATABASE_URL=SECRET, PASSWORD="invented-password")
+
+    found = {
+        name: json.loads(Path(f"results/current/{name}.env").read_text())
+        for name in ("node", "job", "client", "fault")
+    }
+    for name, environment in found.items():
+        assert not {"DATABASE_URL", "PASSWORD"} & environment.keys(), name
+        assert environment["HOME"] == environment["TMPDIR"], name
+        assert not Path(environment["HOME"]).exists(), name
+    assert found["node"]["NAMED"] == "1"
+    for logged in ("server.py", "job.env", "client.env", "fault.env", "${PASSWORD}"):
+        assert logged in done.stderr
+    assert "invented-password" not in done.stderr
+
+
+@pytest.fixture
+def short_tmpdir() -> Iterator[Path]:
+    """A directory whose path is short enough for the simulator's socket."""
+    from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+
+    with ScratchDirectory("t", "/tmp") as path:
+        yield path
+
+
+@pytest.mark.parametrize(
+    ("driver", "prefix", "is_killed"),
+    [
+        pytest.param("live", (), True, id="live-killed"),
+        pytest.param("live", CONFINED, True, id="live-killed-without-namespaces"),
+        pytest.param("live", CONFINED, False, id="live-without-namespaces"),
+        pytest.param(
+            "sim", (), True, id="sim-killed", marks=pytest.mark.needs("hosts: namespaces")
+        ),
+    ],
+)
+def test_a_run_leaves_no_shared_memory_or_temporary_files(
+    driver: str, prefix: tuple[str, ...], is_killed: bool, short_tmpdir: Path
+) -> None:
+    name, key = f"weaklink-test-{uuid.uuid4().hex}", uuid.uuid4().int % 2**30 + 1
+    write_plan(LEAK.format(name=name, key=key), time_limit="1h" if is_killed else "1s")
+    log = Path("results/current/api1/node.log")
+
+    def leftovers() -> list[object]:
+        rows = [row.split() for row in Path("/proc/sysvipc/shm").read_text().splitlines()]
+        segments = [row[1] for row in rows if row[0] == str(key)]
+        return [*segments, *Path("/dev/shm").glob(name), *short_tmpdir.iterdir()]
+
+    command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver]
+    with subprocess.Popen(command, env={**os.environ, "TMPDIR": str(short_tmpdir)}) as controller:
+        try:
+            wait_until(lambda: log.exists() and "leaked" in log.read_text())
+            if not is_killed:
+                assert controller.wait() == EXIT_OK
+            controller.kill()
+            wait_until(lambda: not leftovers())
+        finally:
+            controller.kill()
+            Path("/dev/shm", name).unlink(missing_ok=True)
+            shared_memory.remove_segments([f"sysv:{it}" for it in leftovers()])
+
+
+def test_shared_memory_that_existed_before_the_run_is_kept() -> None:
+    mine = Path("/dev/shm", f"weaklink-test-{uuid.uuid4().hex}")
+    mine.write_bytes(b"mine")
+    try:
+        write_plan(f"import mmap; mapping = mmap.mmap(os.open('{mine}', os.O_RDWR), 0)")
+        assert run_plan("live", prefix=CONFINED).returncode == EXIT_OK
+        assert mine.read_bytes() == b"mine"
+    finally:
+        mine.unlink(missing_ok=True)
+
+
+def test_plan_files_cannot_replace_a_file_outside_the_node_directory() -> None:
+    Path("mine.conf").write_text("mine")
+    write_plan(service={"files": {"../../../../mine.conf": "x"}})
+    assert run_plan("live").returncode != EXIT_OK
+    assert Path("mine.conf").read_text() == "mine"
+
+
+@pytest.mark.skipif(not unshare.has_rights(), reason="mounting needs root")
+def test_simulated_programs_cannot_delete_files_on_other_mounts() -> None:
+    victims = ["/srv/with space/file", "/srv/beside/file", "/srv/file"]
+    write_plan(
+        f"for path in {victims}:\n"
+        "    try: os.remove(path)\n"
+        "    except OSError as error: print(path, error.errno, flush=True)"
+    )
+    script = """
+    mount -t tmpfs none /srv; mkdir "/srv/with space" /srv/beside
+    mount -t tmpfs none "/srv/with space"; touch "/srv/with space/file" /srv/beside/file /srv/file
+    "$@" >&2; find /srv -name file
+    """
+    done = run_plan("sim", prefix=("unshare", "--mount", "sh", "-ec", script, "sh"))
+    assert sorted(done.stdout.splitlines()) == sorted(victims), done.stderr
+    refused = Path("results/latest/api1/node.log").read_text().splitlines()
+    assert refused == ["/srv/beside/file 30", "/srv/file 30"]  # EROFS; the mount has an overlay
+
+
+def test_a_low_limit_on_open_files_is_raised_or_reported() -> None:
+    write_plan()
+    soft = run_plan("sim", prefix=("sh", "-c", 'ulimit -Sn 64; exec "$@"', "sh"))
+    assert soft.returncode == EXIT_OK, soft.stdout
+    hard = run_plan("sim", prefix=("sh", "-c", 'ulimit -n 64; exec "$@"', "sh"))
+    assert hard.returncode == EXIT_BROKEN and "ulimit -n" in hard.stdout
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root needs a user namespace")
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_root_without_namespaces_is_told_how_to_start_a_program_that_refuses_root(
+    driver: str,
+) -> None:
+    write_plan(service={"refuses_root": True})
+    done = run_plan(driver, prefix=CONFINED)
+    assert done.returncode == EXIT_BROKEN and "--user" in done.stdout
+
+
+@pytest.mark.needs("system: postgres")
+def test_postgres_ignores_pg_variables_and_is_not_asked_for_tables_it_lacks() -> None:
+    database = {"db": {"postgres": {"setup": "create table t (id int)"}}}
+    write_plan(
+        system={"services": database},
+        workload={"operations": {"add": {"sql": "insert into t values (1)"}}},
+        properties=[{"rows": {"in the end": {"sql": "select max(id) from t", "finds": 1}}}],
+    )
+    done = run_plan("live", PGSSLMODE="require", PGTARGETSESSIONATTRS="standby")
+    assert done.returncode == EXIT_OK, done.stdout
+    assert '"kv"' not in Path("results/latest/db1/node.log").read_text()
