@@ -1,4 +1,4 @@
-"""What clients do, and how to judge it. `REGISTRY[name](nodes=..., rng=..., **options)`."""
+"""What clients do, and how to judge it. `REGISTRY[name](options, nodes=..., rng=...)`."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from weaklink.workloads.counter_set_comments import LEDGERS
 from weaklink.workloads.custom import operations
 from weaklink.workloads.etcd_robustness import robustness
 from weaklink.workloads.external import PROGRAM
+from weaklink.workloads.kafka import kafka
 from weaklink.workloads.kv import kv
 from weaklink.workloads.lease_lock import lease_lock
 from weaklink.workloads.maelstrom import MAELSTROM
-from weaklink.workloads.queue_kafka import QUEUES, kafka
+from weaklink.workloads.queue import QUEUES
 from weaklink.workloads.register import cas_register, register
 from weaklink.workloads.sequential_causal import causal, sequential
 from weaklink.workloads.set import set_
@@ -49,7 +50,7 @@ REGISTRY: dict[str, Callable[..., Workload]] = {
     "set": set_,
     "tree": tree,
     "lease-lock": lease_lock,
-    "robustness": robustness,
+    "etcd-robustness": robustness,
     "lock": lock,
     "herd": herd,
     "counter": counter,

@@ -17,16 +17,33 @@ from weaklink.checker.workloads.isolation_anomalies import CausalReverse, Commen
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import Do, Running
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.workload import Workload, reads_of_every_key
+from weaklink.harness.contracts.workload import (
+    Workload,
+    WorkloadOptions,
+    numbered_keys,
+    reads_of_every_key,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended
 
 MOST = 5  # that a counter is raised by at once
+
+
+class LedgerOptions(WorkloadOptions):
+    """Add entries under independent keys, and read all entries of a key.
+
+    Attributes:
+        keys: The number of keys.
+        read_ratio: The fraction of operations that are reads.
+    """
+
+    keys: Count = 4
+    read_ratio: Probability = 0.5
 
 
 class Rules(Struct, frozen=True):
@@ -60,10 +77,8 @@ class Ledger(Translator):
 def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload]:
     """Makes the workload `name`, whose keys have nothing to do with one another."""
 
-    def workload(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-        option_parsers.known(options, ("keys", "read_share"))
-        keys = option_parsers.keys(options, 4)
-        reads = option_parsers.share(options, "read_share", 0.5)
+    def workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+        keys, reads = numbered_keys(options.keys), options.read_ratio
         numbers = count(1)
 
         def next_op(ctx: gen.Context) -> Op:
@@ -90,7 +105,7 @@ def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload
     return workload
 
 
-# Options of each: `keys` (4), `read_share` (0.5). The final reads go through every node.
+# The final reads go through every node.
 LEDGERS: Mapping[str, Callable[..., Workload]] = {
     "jepsen:counter": _ledger("jepsen:counter", Counter(), Rules("add", 1, sum)),
     "set-full": _ledger("set-full", EveryRead(linearizable=True), Rules("add", 1, list)),

@@ -1,4 +1,4 @@
-"""The workload `robustness`: all that etcd's own robustness tests ask of etcd.
+"""The workload `etcd-robustness`: all that etcd's own robustness tests ask of etcd.
 
 Clients read ranges, now and at older revisions, run transactions, tie keys to leases, compact and
 watch. Values are requests and answers as etcd's reports have them
@@ -16,7 +16,8 @@ from msgspec import convert, to_builtins
 
 from weaklink.checker.etcd.replay import Etcd
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.base.options import Count
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.formats import etcd
 from weaklink.harness.history.formats.etcd import (
     Condition,
@@ -30,7 +31,6 @@ from weaklink.harness.history.formats.etcd import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening
 
 SHARES = {"range": 30, "transact": 52, "grant": 4, "revoke": 3, "compact": 3, etcd.FOLLOW: 8}
@@ -142,14 +142,23 @@ class Client:
         return Step(etcd.PUT, put=Put(key, Value(str(next(self._numbers))), lease))
 
 
-def robustness(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (8), `progress` (false: whether watches ask for a progress notification),
-    `watch_compacted` (false: whether watches begin at the revision that was compacted last).
-    Raises ValueError."""
-    option_parsers.known(options, ("keys", "progress", "watch_compacted"))
-    keys = option_parsers.keys(options, 8)
-    flags = (option_parsers.flag(options, name, False) for name in ("progress", "watch_compacted"))
-    client = Client(keys, rng, *flags)
+class EtcdRobustnessOptions(WorkloadOptions):
+    """Send the requests of etcd's robustness tests, and check them against a model of etcd.
+
+    Attributes:
+        keys: The number of keys.
+        progress: Make watches request progress notifications.
+        watch_compacted: Start watches at the last compacted revision.
+    """
+
+    keys: Count = 8
+    progress: bool = False
+    watch_compacted: bool = False
+
+
+def robustness(options: EtcdRobustnessOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of ranges, transactions, leases, compactions and watches."""
+    client = Client(numbered_keys(options.keys), rng, options.progress, options.watch_compacted)
     everything = to_builtins(Input("range", EVERYTHING))
     first = gen.retry([invoke("range", everything)], TRIES, TRY_AGAIN)  # shows that it is empty
     reads = gen.retry([invoke("range", everything, node=node) for node in nodes], TRIES, TRY_AGAIN)

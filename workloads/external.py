@@ -6,9 +6,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.workloads.bank import Bank
@@ -16,14 +16,17 @@ from weaklink.checker.workloads.counter import Counter
 from weaklink.checker.workloads.mutex import Mutex
 from weaklink.checker.workloads.queues import TotalQueue
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Count, Duration, PositiveDuration
 from weaklink.harness.client.composite_ops import Do, Running, Sleep
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
-from weaklink.harness.plan import option_parsers
-from weaklink.workloads import counter_set_comments, queue_kafka, register, snapshot_isolation
-from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening
+from weaklink.workloads import register, snapshot_isolation
+from weaklink.workloads.counter_set_comments import LEDGERS, LedgerOptions
+from weaklink.workloads.queue import QUEUES, QueueOptions
+from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening, RegisterOptions
+from weaklink.workloads.snapshot_isolation import BankOptions
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
     Clients,
@@ -71,30 +74,38 @@ class Emptying(Struct, frozen=True):
         return replace(self, next=self.next.update(ctx, event))
 
 
-def queue(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Values are enqueued and dequeued; at the end one client dequeues until nothing is left.
-    Options: `keys` (1 queue), `put_share` (0.5), and `duplicates` (true): whether a value may be
-    handed out twice, as where a job is given to another when its worker is slow. Raises
-    ValueError."""
-    option_parsers.known(options, ("keys", "put_share", "duplicates"))
-    duplicates = option_parsers.flag(options, "duplicates", True)
-    options = {"keys": 1, **{name: it for name, it in options.items() if name != "duplicates"}}
-    load = queue_kafka.QUEUES["total-queue"](nodes=nodes, rng=rng, **options)
+class ProgramQueueOptions(QueueOptions):
+    """Enqueue and dequeue unique values, and check that none is lost.
+
+    Attributes:
+        duplicates: Allow a value to be dequeued twice, as at-least-once queues do.
+    """
+
+    keys: Count = 1
+    duplicates: bool = True
+
+
+def queue(options: ProgramQueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build the workload. At the end, one client drains the queues."""
+    load = QUEUES["total-queue"](options, nodes=nodes, rng=rng)
     return replace(
         load,
         name="queue",
-        final=gen.on_threads([0], Emptying(tuple(option_parsers.keys(options)))),
-        checkers={"queue": TotalQueue(duplicates=duplicates)},
+        final=gen.on_threads([0], Emptying(tuple(numbered_keys(options.keys)))),
+        checkers={"queue": TotalQueue(duplicates=options.duplicates)},
         own=frozenset({"enqueue", "dequeue"}),
     )
 
 
-def counter(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """1 is added to a counter, which is read. Options: `keys` (1 counter), `read_share` (0.5).
-    Raises ValueError."""
-    load = counter_set_comments.LEDGERS["jepsen:counter"](
-        nodes=nodes, rng=rng, **{"keys": 1, **options}
-    )
+class ProgramCounterOptions(LedgerOptions):
+    """Increment and read counters."""
+
+    keys: Count = 1
+
+
+def counter(options: ProgramCounterOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a counter workload that always adds 1."""
+    load = LEDGERS["jepsen:counter"](options, nodes=nodes, rng=rng)
     return replace(
         load,
         name="counter",
@@ -104,17 +115,17 @@ def counter(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload
     )
 
 
-def bank(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
+def bank(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """As `bank` on our own systems, where the accounts may have something on them at first: the
-    total is that of the first read. Raises ValueError."""
-    load = snapshot_isolation.bank(nodes=nodes, rng=rng, **options)
+    total is that of the first read."""
+    load = snapshot_isolation.bank(options, nodes=nodes, rng=rng)
     return replace(load, checkers={"bank": Bank(accounts=(), negative=True)}, own=load.asks)
 
 
-def cas_register(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
+def cas_register(options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """As `cas-register` elsewhere. What there is no value of is written: hardly any program has a
     compare-and-set for that, and some would take a null for no condition at all."""
-    load = register.cas_register(nodes=nodes, rng=rng, **options)
+    load = register.cas_register(options, nodes=nodes, rng=rng)
     return replace(load, generator=gen.map(_from_some_value, load.generator))
 
 
@@ -155,27 +166,33 @@ class Holder(Translator):
             yield Sleep(AGAIN)
 
 
-def lock(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Clients acquire a lock, hold it and release it. Options: `keys` (1 lock), `hold` (20ms),
-    `lease` (none: after what time it runs out by itself; `session`: with its holder's connection).
-    Raises ValueError."""
-    option_parsers.known(options, ("keys", "hold", "lease"))
-    keys = option_parsers.keys(options, 1)
-    hold = option_parsers.time({"hold": "20ms", **options}, "hold")
-    sessions = options.get("lease") == "session"
-    lease = (
-        option_parsers.positive_time(options, "lease")
-        if "lease" in options and not sessions
-        else None
-    )
+class ProgramLockOptions(WorkloadOptions):
+    """Acquire, hold and release locks, and check mutual exclusion.
+
+    Attributes:
+        keys: The number of locks.
+        hold_time: How long a client holds a lock.
+        lease: The time after which a lock expires, or `session` if it is released when its
+            holder's connection closes. By default a lock never expires.
+    """
+
+    keys: Count = 1
+    hold_time: Duration = 20 * MS
+    lease: Literal["session"] | PositiveDuration | UnsetType = UNSET
+
+
+def lock(options: ProgramLockOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of clients that take turns holding a lock."""
+    keys = numbered_keys(options.keys)
+    lease = options.lease if isinstance(options.lease, int) else None
     turns = Turns(keys, ["work"], rng)
     return Workload(
         name="lock",
         needs=frozenset({"acquire", "release"}),
         generator=Listening(turns, gen.lift(turns)),
         final=gen.lift(turns.releases),
-        checkers={"lock": Mutex(lease, sessions=sessions)},
-        wrap=Clients(Holder, Rules(hold)),
+        checkers={"lock": Mutex(lease, sessions=options.lease == "session")},
+        wrap=Clients(Holder, Rules(options.hold_time)),
         asks=frozenset({"acquire", "release"}),
         keys=len(keys),
     )

@@ -7,32 +7,37 @@ each increment is answered with the new number.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Annotated, Any, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from weaklink.checker.bounded_staleness import BoundedStaleness
 from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.kv import Kv
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import duration
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import (
+    Count,
+    Duration,
+    OptionCode,
+    OptionError,
+    Probability,
+    dump_options,
+)
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.workload import Workload, reads_of_every_key
+from weaklink.harness.contracts.workload import Workload, numbered_keys, reads_of_every_key
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import (
     TRIES,
     TRY_AGAIN,
     Client,
     Listening,
     Mix,
-    Spread,
-    with_readers,
+    ReadRoutingOptions,
+    route_reads,
 )
 
 REGISTER, LIST, COUNTER = "register", "list", "counter"
@@ -41,11 +46,49 @@ KINDS = {
     LIST: frozenset({"read", "append"}),
     COUNTER: frozenset({"read", "increment"}),
 }
+SYSTEM_OPTIONS = ("read_mode", "bound", "bound_versions")
 
-OPTIONS = ("keys", "kinds", "read_share", "cas_share", "hot_share", "hot_keys", "spread", "readers")
-STRONG = "strong"
-MODES = (STRONG, "eventual", "bounded")
-MODE = ("read_mode", "bound", "bound_versions")  # the system's options
+
+class KvOptions(ReadRoutingOptions):
+    """Operate on registers, lists and counters side by side.
+
+    Attributes:
+        keys: The number of keys.
+        kinds: The kinds of value, which are assigned to the keys in turn.
+        read_ratio: The fraction of operations that are reads.
+        cas_ratio: The fraction of a register's updates that are compare-and-sets.
+        hot_ratio: The fraction of operations that are confined to the hot keys.
+        hot_keys: The number of hot keys.
+        read_mode: Passed on to the system. Strong reads, the default, are checked for
+            linearizability, eventual reads for monotonicity, and bounded reads for staleness.
+        bound: With bounded reads, the maximum staleness in time.
+        bound_versions: With bounded reads, the maximum staleness in versions.
+    """
+
+    keys: Count = 9
+    kinds: Annotated[tuple[Literal["register", "list", "counter"], ...], Meta(min_length=1)] = (
+        "register",
+        "list",
+        "counter",
+    )
+    read_ratio: Probability = 0.5
+    cas_ratio: Probability = 0.5
+    hot_ratio: Probability = 0.0
+    hot_keys: Count = 1
+    read_mode: Literal["strong", "eventual", "bounded"] | UnsetType = UNSET
+    bound: Duration | None = None
+    bound_versions: Annotated[int, Meta(ge=0)] | None = None
+
+    def __post_init__(self) -> None:
+        if self.hot_keys > self.keys:
+            message = f"expected at most {self.keys}, the number of `keys`"
+            raise OptionError(("hot_keys",), message, OptionCode.OUT_OF_RANGE)
+        bounds = [name for name in ("bound", "bound_versions") if getattr(self, name) is not None]
+        if bounds and self.read_mode != "bounded":
+            raise OptionError((bounds[0],), "requires `read_mode: bounded`", OptionCode.CONFLICT)
+        if not bounds and self.read_mode == "bounded":
+            message = "`bounded` requires `bound` or `bound_versions`"
+            raise OptionError(("read_mode",), message, OptionCode.MISSING_KEY)
 
 
 class Shares(Struct, frozen=True):
@@ -96,29 +139,13 @@ class Many:
             client.heard(event)
 
 
-def kv(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Reads, writes, compare-and-sets, appends and increments. Options: `keys` (9), numbered from 1
-    and of the `kinds` ([register, list, counter]) in turn; `read_share` (0.5), `cas_share` (0.5, of
-    what is done to registers beside reads), `hot_share` (0) of all operations on the first
-    `hot_keys` (1), `spread` (reads go round all nodes), `readers` (as those of `register`).
-
-    `read_mode` is the system's: strong; or eventual, or bounded (by a time `bound`, by
-    `bound_versions`, or both), where keys are judged by how far behind their reads may be; eventual
-    reads of one node may not go back. Raises ValueError."""
-    option_parsers.known(options, (*OPTIONS, *MODE))
-    keys = option_parsers.keys(options, 9)
-    kinds = _kinds(options.get("kinds", list(KINDS)))[: len(keys)]
-    shares = Shares(
-        option_parsers.share(options, "read_share", 0.5),
-        option_parsers.share(options, "cas_share", 0.5),
-        option_parsers.share(options, "hot_share", 0.0),
-        option_parsers.count(options, "hot_keys", 1, len(keys)),
-    )
+def kv(options: KvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of reads, writes, compare-and-sets, appends and increments."""
+    keys, kinds = numbered_keys(options.keys), options.kinds[: options.keys]
+    shares = Shares(options.read_ratio, options.cas_ratio, options.hot_ratio, options.hot_keys)
     client = Many(keys, kinds, shares, rng)
     ops: Any = Listening(client, gen.lift(client))
-    if option_parsers.flag(options, "spread", False):
-        ops = gen.map(Spread(nodes), ops)
-    ops, roles = with_readers(ops, options, keys, nodes, rng)
+    ops, roles = route_reads(ops, options, keys, nodes, rng)
     needs = frozenset[str]().union(*(KINDS[kind] for kind in kinds))
     finals = [invoke("read", key=key, node=node) for key, node in reads_of_every_key(keys, nodes)]
     return Workload(
@@ -129,39 +156,18 @@ def kv(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         movable=True,
         final=gen.retry(finals, TRIES, TRY_AGAIN),
         checkers=_checkers(options),
-        system_options={name: options[name] for name in MODE if name in options},
+        system_options={k: v for k, v in dump_options(options).items() if k in SYSTEM_OPTIONS},
         roles=roles,
         listable=True,
     )
 
 
-def _checkers(options: Mapping[str, Any]) -> dict[str, Checker]:
-    """Linearizable, or in another mode not further behind than it says."""
-    mode = options.get("read_mode", STRONG)
-    if mode not in MODES:
-        raise ValueError(f"read_mode: expected one of {', '.join(MODES)}, got {mode!r}")
-    bound, versions = options.get("bound"), options.get("bound_versions")
-    for name in ("bound", "bound_versions"):
-        if mode != "bounded" and options.get(name) is not None:
-            raise ValueError(f"{name}: only with `read_mode: bounded` beside it")
-    if mode == STRONG:
+def _checkers(options: KvOptions) -> dict[str, Checker]:
+    if options.read_mode in (UNSET, "strong"):
         return {"linearizable": Linearizable(Kv())}
-    if mode == "bounded" and bound is None and versions is None:
-        raise ValueError("read_mode: bounded needs a `bound`, or `bound_versions`")
-    if versions is not None and (type(versions) is not int or versions < 0):
-        raise ValueError(f"bound_versions: expected a number from 0, got {versions!r}")
-    try:
-        time = None if bound is None else duration(bound)
-    except (ValueError, AttributeError) as error:
-        raise ValueError(f"bound: not a duration: {bound!r}, such as 500ms") from error
-    judge = BoundedStaleness(bound=time, versions=versions, monotone=mode == "eventual")
-    return {judge.name: judge}
-
-
-def _kinds(value: Any) -> list[str]:
-    if not isinstance(value, list) or not value:
-        raise ValueError(f"kinds: expected some of {', '.join(KINDS)}, got {value!r}")
-    for kind in value:
-        if kind not in KINDS:
-            raise ValueError(f"kinds: unknown {kind!r}: {nearest(str(kind), set(KINDS))}")
-    return value
+    checker = BoundedStaleness(
+        bound=options.bound,
+        versions=options.bound_versions,
+        monotone=options.read_mode == "eventual",
+    )
+    return {checker.name: checker}

@@ -11,18 +11,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from weaklink.checker.zookeeper_recipes.lock import Lock
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos, duration
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.options import Count, Duration
 from weaklink.harness.client.composite_ops import Do, Running, Sleep
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     Clients,
@@ -70,21 +70,29 @@ def _ended(op: Op, last: Op) -> Op:
     return (info if last.type == INFO else fail)(op, last.error, node=last.node)
 
 
-def lease_lock(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (2 locks), `writes` (2, by each holder), `hold` (200ms: how long a holder
-    takes before each), `fenced` (false). Raises ValueError."""
-    option_parsers.known(options, ("keys", "writes", "hold", "fenced"))
-    fenced = option_parsers.flag(options, "fenced", False)
-    try:
-        rules = Rules(fenced, duration(options.get("hold", "200ms")))
-    except (ValueError, AttributeError) as error:
-        raise ValueError(f"hold: {error}") from error
-    keys = option_parsers.keys(options, 2)
-    writes = option_parsers.count(options, "writes", 2, 100)
-    turns = Turns(keys, ["write"] * writes, rng)
+class LeaseLockOptions(WorkloadOptions):
+    """Take the system's own lease-based lock, and write to a register while holding it.
+
+    Attributes:
+        keys: The number of locks.
+        writes: The number of writes by each holder.
+        hold_time: How long a holder waits before each write.
+        fenced: Make each write conditional on the lock still being held.
+    """
+
+    keys: Count = 2
+    writes: Annotated[int, Meta(ge=1, le=100)] = 2
+    hold_time: Duration = 200 * MS
+    fenced: bool = False
+
+
+def lease_lock(options: LeaseLockOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of clients that lock, write and unlock."""
+    keys, rules = numbered_keys(options.keys), Rules(options.fenced, options.hold_time)
+    turns = Turns(keys, ["write"] * options.writes, rng)
     return Workload(
         name="lease-lock",
-        needs=frozenset({"lock", "unlock", "write-locked" if fenced else "write"}),
+        needs=frozenset({"lock", "unlock", "write-locked" if options.fenced else "write"}),
         generator=Listening(turns, gen.lift(turns)),
         final=final(turns, keys),
         checkers={"lock": Lock(guarded=False)},

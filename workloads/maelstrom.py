@@ -7,13 +7,11 @@ of them what a client asks a node, and which field of the answer has the value.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
-from inspect import signature
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Any, Literal
 
 from msgspec import UNSET, Struct, ValidationError, convert
-from msgspec.structs import replace
 
 from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.counter import UniqueIds
@@ -31,14 +29,16 @@ from weaklink.checker.workloads.maelstrom import (
 from weaklink.checker.workloads.sets import EveryRead
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.client.composite_ops import Do, Recipe, Running, Step
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.stdio_node import Topology
+from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Client as Registers, Listening, Mix
+from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels
 from weaklink.workloads.zookeeper_recipes.critical_section import Clients
 
 TRIES, TRY_AGAIN = 5, 250 * MS  # of a last read
@@ -143,21 +143,84 @@ def _lacks(answer: Mapping[str, Any], kind: str, field: Field | None) -> str:
     return ""
 
 
+class MaelstromWorkloadOptions(Options):
+    """Options of every Maelstrom workload.
+
+    Attributes:
+        availability: The fraction of operations that must succeed. `total` means all.
+    """
+
+    availability: Probability | Literal["total"] = 0.0
+
+
+class LinKvOptions(MaelstromWorkloadOptions):
+    """Read, write and compare-and-set registers, and check linearizability.
+
+    Attributes:
+        keys: The number of registers.
+    """
+
+    keys: Count = 5
+
+
+class BroadcastOptions(MaelstromWorkloadOptions):
+    """Broadcast messages, and check that every node receives them.
+
+    Attributes:
+        topology: The neighbors that are suggested to each node.
+    """
+
+    topology: Topology = "grid"
+
+
+class MaelstromTransactionsOptions(MaelstromWorkloadOptions):
+    """Run transactions over several keys, and check their isolation level.
+
+    Attributes:
+        keys: The number of keys in use at a time.
+        max_txn_length: The maximum number of micro-operations in a transaction.
+        max_writes_per_key: The number of writes after which a key is replaced by a new one.
+        level: The isolation level to check. Separate several with commas.
+        allow: Anomalies that the system is allowed to show.
+    """
+
+    keys: Count = 10
+    max_txn_length: Count = 4
+    max_writes_per_key: Count = 16
+    level: IsolationLevels = STRICTEST
+    allow: AllowedAnomalies = ()
+
+
+class MaelstromKafkaOptions(MaelstromWorkloadOptions):
+    """Send messages to logs and poll them.
+
+    Attributes:
+        keys: The number of logs.
+    """
+
+    keys: Count = 4
+
+
 def _workload(
     name: str,
+    options: MaelstromWorkloadOptions,
     source: Any,
     checker: Checker,
     fs: Collection[str],
     **parts: Any,
 ) -> Workload:
-    """One of the ten; `parts` are what it has besides."""
+    """Build a Maelstrom workload. `parts` override the defaults of the `Workload`."""
+    checkers: dict[str, Checker] = {checker.name: checker, "answers": Answers()}
+    if options.availability:
+        least = 1.0 if options.availability == "total" else options.availability
+        checkers[OkFraction.name] = OkFraction(least)
     return Workload(
         **{
             "name": name,
             "needs": frozenset({"rpc"}),
             "generator": source,
             "final": None,
-            "checkers": {checker.name: checker, "answers": Answers()},
+            "checkers": checkers,
             "wrap": Clients(Asking, REQUESTS.get(name)),
             "asks": frozenset(fs),
             **parts,
@@ -165,22 +228,24 @@ def _workload(
     )
 
 
-def echo(*, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def echo(options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Say something, and hear it again."""
     numbers = count(1)
     source = gen.lift(lambda ctx: invoke("echo", f"Please echo {next(numbers)}"))
-    return _workload("echo", source, Echo(), {"echo"})
+    return _workload("echo", options, source, Echo(), {"echo"})
 
 
-def unique_ids(*, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def unique_ids(
+    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Ask for ids, which must all differ."""
     source = gen.repeat(invoke("generate"))
-    return _workload("unique-ids", source, Linearizable(UniqueIds()), {"generate"})
+    return _workload("unique-ids", options, source, Linearizable(UniqueIds()), {"generate"})
 
 
-def lin_kv(*, nodes: Sequence[NodeId], rng: Random, keys: int = 5) -> Workload:
+def lin_kv(options: LinKvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Read, write, and compare and set `keys` registers."""
-    client = Registers(option_parsers.keys({"keys": keys}), Mix(0.5, 0.25), rng)
+    client = Registers(numbered_keys(options.keys), Mix(0.5, 0.25), rng)
 
     def next_op(ctx: gen.Context) -> Op:
         op = client(ctx)
@@ -190,6 +255,7 @@ def lin_kv(*, nodes: Sequence[NodeId], rng: Random, keys: int = 5) -> Workload:
 
     return _workload(
         "lin-kv",
+        options,
         Listening(client, gen.lift(next_op)),
         Linearizable(CasRegister(), unique=True),
         {"read", "write"},
@@ -204,6 +270,7 @@ def _in_the_end(source: Any) -> Any:
 
 def _collected(
     name: str,
+    options: MaelstromWorkloadOptions,
     checker: Checker,
     add: str,
     draw: Callable[[], int],
@@ -214,6 +281,7 @@ def _collected(
     """Add what is drawn, and read all; at the end from every node."""
     return _workload(
         name,
+        options,
         gen.lift(lambda ctx: invoke("read") if rng.random() < 0.5 else invoke(add, draw())),
         checker,
         {add, "read"},
@@ -222,38 +290,44 @@ def _collected(
     )
 
 
-def broadcast(*, nodes: Sequence[NodeId], rng: Random, topology: str = "grid") -> Workload:
-    """Messages that all nodes are to hear of. `topology`, who are neighbours: grid, line, total,
-    tree, tree3 or tree4."""
-    draw, given = count().__next__, {"topology": topology}
-    return _collected("broadcast", Broadcast(), "broadcast", draw, nodes, rng, system_options=given)
+def broadcast(options: BroadcastOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of messages that must reach every node."""
+    draw, given = count().__next__, {"topology": options.topology}
+    return _collected(
+        "broadcast", options, Broadcast(), "broadcast", draw, nodes, rng, system_options=given
+    )
 
 
-def g_set(*, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def g_set(options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """A set that grows."""
-    return _collected("g-set", EveryRead(), "add", count().__next__, nodes, rng)
+    return _collected("g-set", options, EveryRead(), "add", count().__next__, nodes, rng)
 
 
-def g_counter(*, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def g_counter(
+    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """A counter that grows."""
-    return _collected("g-counter", LastSum(), "add", lambda: rng.randint(0, 4), nodes, rng)
+    return _collected("g-counter", options, LastSum(), "add", lambda: rng.randint(0, 4), nodes, rng)
 
 
-def pn_counter(*, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def pn_counter(
+    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """A counter that also shrinks."""
-    return _collected("pn-counter", LastSum(), "add", lambda: rng.randint(-5, 4), nodes, rng)
+    return _collected(
+        "pn-counter", options, LastSum(), "add", lambda: rng.randint(-5, 4), nodes, rng
+    )
 
 
 class Transacting:
-    """Makes transactions of one to `most_parts` reads and `change`s over `keys` keys at a time. A
-    key that was changed `most_writes` times gives way to a new one."""
+    """Generates transactions whose micro-operations are reads or `change` (append or w)."""
 
-    def __init__(self, rng: Random, change: str, **options: int) -> None:
+    def __init__(self, options: MaelstromTransactionsOptions, rng: Random, change: str) -> None:
         self._rng, self._change = rng, change
-        self._most_parts = option_parsers.count(options, "most_parts")
-        self._most_writes = option_parsers.count(options, "most_writes")
+        self._most_parts = options.max_txn_length
+        self._most_writes = options.max_writes_per_key
         self._new = count(1)
-        self._writes = {next(self._new): 0 for _ in option_parsers.keys(options)}
+        self._writes = {next(self._new): 0 for _ in range(options.keys)}
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next transaction."""
@@ -273,17 +347,12 @@ class Transacting:
 
 def _transactions(name: str, change: str) -> Callable[..., Workload]:
     def workload(
-        *,
-        nodes: Sequence[NodeId],
-        rng: Random,
-        keys: int = 10,
-        most_parts: int = 4,
-        most_writes: int = 16,
-        level: str = STRICTEST,
-        allow: str = "",
+        options: MaelstromTransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
     ) -> Workload:
-        client = Transacting(rng, change, keys=keys, most_parts=most_parts, most_writes=most_writes)
-        return _workload(name, gen.lift(client), Transactions(level, allow=allow), {"txn"})
+        checker = Transactions(options.level, allow=",".join(options.allow))
+        return _workload(
+            name, options, gen.lift(Transacting(options, rng, change)), checker, {"txn"}
+        )
 
     return workload
 
@@ -343,9 +412,9 @@ class Rest:
             self._is_over = True
 
 
-def kafka(*, nodes: Sequence[NodeId], rng: Random, keys: int = 4) -> Workload:
+def kafka(options: MaelstromKafkaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Send messages to `keys` logs, and poll them; now and then take over others."""
-    logs = [str(key) for key in option_parsers.keys({"keys": keys})]
+    logs = [str(key) for key in numbered_keys(options.keys)]
     messages = count(1)
 
     def assign(ctx: gen.Context) -> Op:
@@ -364,6 +433,7 @@ def kafka(*, nodes: Sequence[NodeId], rng: Random, keys: int = 4) -> Workload:
     last = Listening(rest, gen.limit(MOST_POLLS, gen.lift(rest)))
     return _workload(
         "kafka",
+        options,
         gen.each_process([gen.once(assign), gen.lift(next_op)]),
         Kafka(),
         {"send", "poll"},
@@ -374,7 +444,7 @@ def kafka(*, nodes: Sequence[NodeId], rng: Random, keys: int = 4) -> Workload:
     )
 
 
-_MAKERS: Mapping[str, Callable[..., Workload]] = {
+MAELSTROM: Mapping[str, Callable[..., Workload]] = {
     "broadcast": broadcast,
     "echo": echo,
     "g-counter": g_counter,
@@ -386,30 +456,3 @@ _MAKERS: Mapping[str, Callable[..., Workload]] = {
     "txn-rw-register": _transactions("txn-rw-register", "w"),
     "unique-ids": unique_ids,
 }
-
-
-def options_of(name: str) -> set[str]:
-    """The options of a workload."""
-    return {*signature(_MAKERS[name]).parameters, "availability"} - {"nodes", "rng"}
-
-
-def _with_availability(name: str) -> Callable[..., Workload]:
-    """Makes the workload of this name. All have the option `availability`: the share of operations
-    that have to succeed, or "total"."""
-
-    def workload(
-        *, nodes: Sequence[NodeId], rng: Random, availability: Any = 0, **options: Any
-    ) -> Workload:
-        option_parsers.known(options, options_of(name))
-        built = _MAKERS[name](nodes=nodes, rng=rng, **options)
-        if not availability:
-            return built
-        least = 1.0
-        if availability != "total":
-            least = option_parsers.share({"availability": float(availability)}, "availability")
-        return replace(built, checkers={**built.checkers, OkFraction.name: OkFraction(least)})
-
-    return workload
-
-
-MAELSTROM = {name: _with_availability(name) for name in _MAKERS}

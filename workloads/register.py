@@ -7,24 +7,28 @@ conventions.md's: `precondition-failed` only where the value was compared at one
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import count
 from random import Random
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.register import CasRegister, Register
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.workload import Workload, reads_of_every_key
+from weaklink.harness.base.options import Count, Options, Probability
+from weaklink.harness.contracts.workload import (
+    Workload,
+    WorkloadOptions,
+    numbered_keys,
+    reads_of_every_key,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.plan import option_parsers
 
-READ_MODES = ("plain", "sync")
 TRIES = 20  # of a final read, before it is given up
 TRY_AGAIN = 250 * MS
 OLDER = 0.15  # share of compare-and-sets that take one of the RECENT values seen, not the last
@@ -102,29 +106,61 @@ class Listening(Struct, frozen=True):
         return self
 
 
-def register(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Reads and writes. Options: `keys` (5), `read_share` (0.5), `read_mode` (plain or sync),
-    `spread` (reads go round all nodes), `readers: {node, threads}` (so many threads only read, and
-    only through that node, or through one that has this role then). Raises ValueError."""
+class ReadersOptions(Options):
+    """Clients that only read, and only through one node.
+
+    Attributes:
+        node: A node, or a role such as `leader` for any node that currently has it.
+        threads: The number of such clients.
+    """
+
+    node: str
+    threads: Count
+
+
+class ReadRoutingOptions(WorkloadOptions):
+    """Options that choose the nodes to which reads are sent.
+
+    Attributes:
+        round_robin_reads: Send reads to each node in turn.
+        readers: Reserve some clients for reads through one node.
+    """
+
+    round_robin_reads: bool = False
+    readers: ReadersOptions | UnsetType = UNSET
+
+
+class RegisterOptions(ReadRoutingOptions):
+    """Read and write independent registers, and check linearizability.
+
+    Attributes:
+        keys: The number of registers.
+        read_ratio: The fraction of operations that are reads.
+        read_mode: Passed on to the system. With `sync`, ZooKeeper syncs before each read.
+    """
+
+    keys: Count = 5
+    read_ratio: Probability = 0.5
+    read_mode: Literal["plain", "sync"] | UnsetType = UNSET
+
+
+def register(options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of reads and writes."""
     return _workload("register", nodes, rng, options, cas=0.0)
 
 
-def cas_register(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Registers with compare-and-sets, which are half of all operations that are not reads."""
+def cas_register(options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a register workload in which half of the updates are compare-and-sets."""
     return _workload("cas-register", nodes, rng, options, cas=0.5)
 
 
 def _workload(
-    name: str, nodes: Sequence[NodeId], rng: Random, options: Mapping[str, Any], cas: float
+    name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterOptions, cas: float
 ) -> Workload:
-    option_parsers.known(options, ("keys", "read_share", "read_mode", "spread", "readers"))
-    keys = option_parsers.keys(options, 5)
-    read = option_parsers.share(options, "read_share", 0.5)
+    keys, read = numbered_keys(options.keys), options.read_ratio
     client = Client(keys, Mix(read, (1 - read) * (1 - cas)), rng)
     ops: Any = Listening(client, gen.lift(client)) if cas else gen.lift(client)
-    if option_parsers.flag(options, "spread", False):
-        ops = gen.map(Spread(nodes), ops)
-    ops, roles = with_readers(ops, options, keys, nodes, rng)
+    ops, roles = route_reads(ops, options, keys, nodes, rng)
     model: Any = CasRegister() if cas else Register()
     return Workload(
         name=name,
@@ -137,7 +173,7 @@ def _workload(
             TRY_AGAIN,
         ),
         checkers={"linearizable": Linearizable(model, unique=True)},
-        system_options=_read_mode(options),
+        system_options={"read_mode": options.read_mode} if options.read_mode else {},
         roles=roles,
         keys=len(keys),
         listable=True,
@@ -181,33 +217,17 @@ class Readers:
             self._roles[event.node] = event.value[0]
 
 
-def with_readers(
-    ops: Any, options: Mapping[str, Any], keys: Sequence[int], nodes: Sequence[NodeId], rng: Random
+def route_reads(
+    ops: Any, options: ReadRoutingOptions, keys: Sequence[int], nodes: Sequence[NodeId], rng: Random
 ) -> tuple[Any, frozenset[str]]:
-    """`ops` beside the threads that the option `readers` asks for, and the role that it names;
-    raises ValueError."""
-    if "readers" not in options:
+    """Apply `options` to the generator `ops`, and return it with the roles that it reads from."""
+    if options.round_robin_reads:
+        ops = gen.map(Spread(nodes), ops)
+    if options.readers is UNSET:
         return ops, frozenset()
-    value = options["readers"]
-    if not isinstance(value, dict) or set(value) != {"node", "threads"}:
-        raise ValueError(f"readers: expected {{node: NAME, threads: NUMBER}}, got {value!r}")
-    threads, node = (
-        option_parsers.count({"readers.threads": value["threads"]}, "readers.threads"),
-        value["node"],
-    )
-    if not isinstance(node, str):
-        raise ValueError(f"readers.node: expected a node or a role, got {node!r}")
+    threads, node = options.readers.threads, options.readers.node
     readers = Readers(keys, node, nodes, rng)
     reads = gen.lift(readers)
     if node in nodes:
         return gen.reserve(threads, reads, ops), frozenset()
     return gen.reserve(threads, Listening(readers, reads), ops), frozenset({node})
-
-
-def _read_mode(options: Mapping[str, Any]) -> Mapping[str, Any]:
-    if "read_mode" not in options:
-        return {}
-    mode = options["read_mode"]
-    if mode not in READ_MODES:
-        raise ValueError(f"read_mode: expected one of {', '.join(READ_MODES)}, got {mode!r}")
-    return {"read_mode": mode}

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from weaklink.checker.workloads.isolation_anomalies import Causal, Sequential
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import Do, Running
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, info, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended
 
 RECENT = 3  # keys that are read while others write there
@@ -45,12 +45,21 @@ class Writer(Translator):
         return done(op, [op.value, [answer.value for answer in answers]], answer)
 
 
-def sequential(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `parts` (3 of each key), `read_share` (0.6). The first reads go through each node in
-    turn, since clients may all leave one. Raises ValueError."""
-    option_parsers.known(options, ("parts", "read_share"))
-    parts = option_parsers.count(options, "parts", 3)
-    reads = option_parsers.share(options, "read_share", 0.6)
+class SequentialOptions(WorkloadOptions):
+    """Write the parts of a key in order and read them in reverse, to check sequential consistency.
+
+    Attributes:
+        parts: The number of parts of each key.
+        read_ratio: The fraction of operations that are reads.
+    """
+
+    parts: Count = 3
+    read_ratio: Probability = 0.6
+
+
+def sequential(options: SequentialOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build the workload. Its first reads visit every node, since clients may all avoid one."""
+    parts, reads = options.parts, options.read_ratio
     last, unread = 0, iter(nodes)
 
     def next_op(ctx: gen.Context) -> Op:
@@ -88,11 +97,12 @@ class Linked(Translator):
         return replace(done(op, answer.value, answer), observed=link)
 
 
-def causal(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """One thread a key reads, writes, reads, writes and reads, and goes on to the next key. The
-    first keys each go through one node, since clients may all leave one. There are no options.
-    Raises ValueError."""
-    option_parsers.known(options, ())
+class CausalOptions(WorkloadOptions):
+    """Alternate reads and writes of a key from one client, to check causal consistency."""
+
+
+def causal(options: CausalOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build the workload. Its first keys visit every node, since clients may all avoid one."""
     steps = ("read-init", None), ("write", 1), ("read", None), ("write", 2), ("read", None)
 
     def turn(key: int) -> list[Op]:

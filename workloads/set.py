@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from weaklink.checker.run.lost_writes import Lost
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.base.options import Count, Probability
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 
 ROUNDS = 60  # of final reads, a second apart: so long may a replica take to catch up
@@ -56,13 +56,23 @@ class UntilAlike(Struct, frozen=True):
         return replace(self, round=round, shown=shown)
 
 
-def set_(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (1 set), `read_share` (0.1), and `duplicates` (false): whether an element may
-    be there twice, as where something between client and store repeats requests. The final reads go
-    to every node, until all show the same: what one lacks then is lost there. Raises ValueError."""
-    option_parsers.known(options, ("keys", "read_share", "duplicates"))
-    keys = option_parsers.keys(options, 1)
-    share = option_parsers.share(options, "read_share", 0.1)
+class SetOptions(WorkloadOptions):
+    """Add unique elements to sets, and check that no acknowledged element is lost.
+
+    Attributes:
+        keys: The number of sets.
+        read_ratio: The fraction of operations that are reads.
+        duplicates: Allow an element to appear twice, for example if a proxy retries requests.
+    """
+
+    keys: Count = 1
+    read_ratio: Probability = 0.1
+    duplicates: bool = False
+
+
+def set_(options: SetOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build the workload. Its final reads are repeated until all nodes agree."""
+    keys, share = numbered_keys(options.keys), options.read_ratio
     elements = count(1)
 
     def next_op(ctx: gen.Context) -> Op:
@@ -79,7 +89,5 @@ def set_(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=gen.lift(next_op),
         movable=True,
         final=UntilAlike(tuple(reads), gen.retry(reads, TRIES, TRY_AGAIN)),
-        checkers={
-            "lost-writes": Lost(duplicates=option_parsers.flag(options, "duplicates", False))
-        },
+        checkers={"lost-writes": Lost(duplicates=options.duplicates)},
     )

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Annotated
+
+from msgspec import Meta
 
 from weaklink.checker.workloads.bank import Bank
 from weaklink.checker.workloads.isolation_anomalies import LongFork, WriteSkew
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.options import MAX_COUNT, Count, Probability
 from weaklink.harness.client.composite_ops import Do, Running
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended
 
@@ -44,16 +46,24 @@ class Teller(Translator):
         return done(op, {account: sum(moved or ()) for _, account, moved in answer.value}, answer)
 
 
-def bank(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Transfers between accounts, which are empty at first and may be overdrawn, and reads of all.
-    Options: `accounts` (8), `read_share` (0.5), `most` (5: the largest transfer). Raises
-    ValueError."""
-    option_parsers.known(options, ("accounts", "read_share", "most"))
-    accounts = list(range(option_parsers.count(options, "accounts", 8)))
-    reads = option_parsers.share(options, "read_share", 0.5)
-    most = option_parsers.count(options, "most", 5)
-    if len(accounts) < 2:
-        raise ValueError("accounts: a transfer needs two")
+class BankOptions(WorkloadOptions):
+    """Transfer money between accounts, and check that every read sees the same total.
+
+    Attributes:
+        accounts: The number of accounts.
+        read_ratio: The fraction of operations that read all accounts.
+        max_transfer: The largest amount of one transfer.
+    """
+
+    accounts: Annotated[int, Meta(ge=2, le=MAX_COUNT)] = 8
+    read_ratio: Probability = 0.5
+    max_transfer: Count = 5
+
+
+def bank(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build the workload. Accounts start empty, and may be overdrawn."""
+    accounts = list(range(options.accounts))
+    reads, most = options.read_ratio, options.max_transfer
 
     def next_op(ctx: gen.Context) -> Op:
         if rng.random() < reads:
@@ -73,12 +83,24 @@ def bank(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
     )
 
 
+class LongForkOptions(WorkloadOptions):
+    """Write each key once and read keys in groups, to find readers that disagree on the order.
+
+    Attributes:
+        group: The number of keys that are read together.
+        read_ratio: The fraction of operations that are reads.
+    """
+
+    group: Count = 2
+    read_ratio: Probability = 0.6
+
+
 class Groups:
     """Makes the operations of `long-fork`: writes of ever new keys, and reads of whole groups."""
 
-    def __init__(self, options: Mapping[str, Any], rng: Random) -> None:
-        self._size = option_parsers.count(options, "group", 2)
-        self._reads = option_parsers.share(options, "read_share", 0.6)
+    def __init__(self, options: LongForkOptions, rng: Random) -> None:
+        self._size = options.group
+        self._reads = options.read_ratio
         self._rng = rng
         self._next = 0
 
@@ -93,10 +115,8 @@ class Groups:
         return invoke("txn", [["w", self._next - 1, 1]])
 
 
-def long_fork(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Keys are written once, one by one, and read together with the others of their group. Options:
-    `group` (2 keys), `read_share` (0.6). Raises ValueError."""
-    option_parsers.known(options, ("group", "read_share"))
+def long_fork(options: LongForkOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of single writes and group reads."""
     return Workload(
         name="long-fork",
         needs=frozenset({"txn"}),
@@ -124,10 +144,12 @@ class Inserter(Translator):
         return done(op, op.value, answer)
 
 
-def adya(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """For each key two rows are inserted, into different tables, each if there is none in either.
-    There are no options. Raises ValueError."""
-    option_parsers.known(options, ())
+class AdyaOptions(WorkloadOptions):
+    """Insert two mutually exclusive rows for each key, to find write skew."""
+
+
+def adya(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of conditional inserts."""
     return Workload(
         name="adya",
         needs=frozenset({"txn"}),

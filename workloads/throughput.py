@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Annotated
+
+from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.checker.linearizability.checker import Linearizable
 from weaklink.checker.models.register import Register
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.base.options import Count, OptionCode, OptionError, Probability
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.plan import option_parsers
 
 
 class _Client:
@@ -40,19 +42,40 @@ class _Client:
         return 1 + int(self._rng.random() * self._keys)
 
 
-def load(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Registers under load. Options: `keys` (1), `writers` (0: so many threads, the first ones, do
-    nothing but write, and all others read), `write_rate` (0: as fast as they can; else writes a
-    second of all of them). With `read_share` there are no such threads: each draws what it does
-    next. There are no final reads. Raises ValueError."""
-    option_parsers.known(options, ("keys", "writers", "write_rate", "read_share"))
-    client = _Client(option_parsers.count(options, "keys", 1), rng)
-    writers = _writers(options)
-    if "read_share" in options:
-        ops = gen.lift(client.either(option_parsers.share(options, "read_share")))
-    elif writers:
-        writes = _paced(gen.lift(client.write), options.get("write_rate", 0), rng)
-        ops = gen.reserve(writers, writes, gen.lift(client.read))
+class LoadOptions(WorkloadOptions):
+    """Put registers under load, to measure throughput and latency. There are no final reads.
+
+    Attributes:
+        keys: The number of registers.
+        writers: The number of clients that only write. The other clients only read.
+        write_rate: The writes per second of all writers together. 0, the default, is unlimited.
+        read_ratio: Make every client both read and write, with this fraction of reads.
+    """
+
+    keys: Count = 1
+    writers: Annotated[int, Meta(ge=0)] | UnsetType = UNSET
+    write_rate: Annotated[float, Meta(ge=0)] | UnsetType = UNSET
+    read_ratio: Probability | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        if self.writers and self.read_ratio is not UNSET:
+            raise OptionError(
+                ("writers",), "cannot be combined with `read_ratio`", OptionCode.CONFLICT
+            )
+        if self.write_rate is not UNSET and self.writers is UNSET:
+            raise OptionError(("write_rate",), "requires `writers`", OptionCode.MISSING_KEY)
+
+
+def load(options: LoadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload that puts registers under load."""
+    client = _Client(options.keys, rng)
+    if options.read_ratio is not UNSET:
+        ops = gen.lift(client.either(options.read_ratio))
+    elif options.writers:
+        writes = gen.lift(client.write)
+        if options.write_rate:
+            writes = gen.stagger(round(SECOND / options.write_rate), writes, rng)
+        ops = gen.reserve(options.writers, writes, gen.lift(client.read))
     else:
         ops = gen.lift(client.read)
     return Workload(
@@ -63,20 +86,3 @@ def load(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         checkers={"linearizable": Linearizable(Register())},
         listable=True,
     )
-
-
-def _writers(options: Mapping[str, Any]) -> int:
-    writers = options.get("writers", 0)
-    if not isinstance(writers, int) or isinstance(writers, bool) or writers < 0:
-        raise ValueError(f"writers: expected a number of threads, got {writers!r}")
-    if writers and "read_share" in options:
-        raise ValueError("writers: with a `read_share` every thread does both")
-    if "write_rate" in options and not writers and "writers" not in options:
-        raise ValueError("write_rate: of what? There are no `writers`")
-    return writers
-
-
-def _paced(writes: gen.Generator, rate: Any, rng: Random) -> gen.Generator:
-    if not isinstance(rate, (int, float)) or isinstance(rate, bool) or rate < 0:
-        raise ValueError(f"write_rate: expected writes a second, got {rate!r}")
-    return gen.stagger(round(SECOND / rate), writes, rng) if rate else writes

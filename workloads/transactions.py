@@ -4,31 +4,66 @@ whose write it saw."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
 from weaklink.checker.transactions import STRICTEST, Transactions
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.base.options import Count, OneOrMany, Probability, Scalar
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 
-MOST_PARTS = 4
+MAX_TXN_LENGTH = 4
+
+
+def _validate_levels(text: str) -> str:
+    Transactions(text)
+    return text
+
+
+def _validate_anomalies(text: str) -> str:
+    Transactions(allow=text)
+    return text
+
+
+IsolationLevels = Annotated[str, Scalar("an isolation level", {"type": "string"}, _validate_levels)]
+AllowedAnomalies = OneOrMany[
+    Annotated[str, Scalar("an anomaly such as G1a", {"type": "string"}, _validate_anomalies)]
+]
+
+
+class TransactionsOptions(WorkloadOptions):
+    """Run transactions over several keys, and check their isolation level.
+
+    Attributes:
+        keys: The number of keys.
+        read_ratio: The fraction of micro-operations that are reads.
+        max_txn_length: The maximum number of micro-operations in a transaction.
+        level: The isolation level to check. Separate several with commas.
+        allow: Anomalies that the system is allowed to show.
+    """
+
+    keys: Count = 8
+    read_ratio: Probability = 0.5
+    max_txn_length: Count = MAX_TXN_LENGTH
+    level: IsolationLevels = STRICTEST
+    allow: AllowedAnomalies = ()
 
 
 class Transacting:
-    """Makes the clients' transactions: one part to `most`, each a read or a `change` (append, w) of
-    some key."""
+    """Generates transactions whose micro-operations are reads or `change` (append or w)."""
 
-    def __init__(self, options: Mapping[str, Any], rng: Random, change: str = "append") -> None:
+    def __init__(
+        self, keys: int, read_ratio: float, max_length: int, rng: Random, change: str = "append"
+    ) -> None:
         self._change = change
-        self.keys = option_parsers.keys(options, 8)
-        self._reads = option_parsers.share(options, "read_share", 0.5)
-        self._most = option_parsers.count(options, "most_parts", MOST_PARTS)
+        self.keys = numbered_keys(keys)
+        self._reads = read_ratio
+        self._most = max_length
         self._rng = rng
         self._values = count(1)
 
@@ -48,24 +83,19 @@ class Transacting:
         return gen.retry([invoke("txn", [["r", key, None]]) for key in self.keys], TRIES, TRY_AGAIN)
 
 
-def append(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Transactions of one to `most_parts` (4) reads and appends, given to the system as they are.
-    Options: `keys` (8), `read_share` (0.5 of the parts), `level` ("strict serializable": what they
-    are judged for), `allow` (anomalies that the system does not promise to avoid). Raises
-    ValueError."""
+def append(options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of transactions that read and append to lists."""
     return _workload("append", "append", rng, options)
 
 
-def rw_register(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Transactions of reads and writes of registers, with the options of `append`. Raises
-    ValueError."""
+def rw_register(options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of transactions that read and write registers."""
     return _workload("rw-register", "w", rng, options)
 
 
-def _workload(name: str, change: str, rng: Random, options: Mapping[str, Any]) -> Workload:
-    option_parsers.known(options, ("keys", "read_share", "most_parts", "level", "allow"))
-    judge = Transactions(options.get("level", STRICTEST), allow=options.get("allow", ()))
-    client = Transacting(options, rng, change)
+def _workload(name: str, change: str, rng: Random, options: TransactionsOptions) -> Workload:
+    judge = Transactions(options.level, allow=",".join(options.allow))
+    client = Transacting(options.keys, options.read_ratio, options.max_txn_length, rng, change)
     return Workload(
         name=name,
         needs=frozenset({"txn"}),

@@ -9,18 +9,18 @@ multi.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Meta
 
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.base.options import OptionCode, OptionError, Probability
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening
 
 PARENTS = ("/a", "/b", "/c")
@@ -31,23 +31,40 @@ READ_AT_THE_END = 60  # paths, through every node
 Op_ = list[Any]  # one operation within a multi
 
 
-class Mix(Struct, frozen=True):
-    """Shares: `read` of all operations; `multi` and `close` of the others; `watch`, `sync` and
-    `spread` (through a named node) of the reads."""
+class TreeOptions(WorkloadOptions):
+    """Apply random ZooKeeper operations to a small tree of znodes.
 
-    read: float = 0.5
-    multi: float = 0.15
-    close: float = 0.03
-    watch: float = 0.2
-    sync: float = 0.08
-    spread: float = 0.1
+    Attributes:
+        keys: The number of znodes under each of three parents.
+        read_ratio: The fraction of operations that are reads.
+        multis: The fraction of updates that are a `multi`.
+        closes: The fraction of updates that close the session.
+        watches: The fraction of reads that set a watch.
+        syncs: The fraction of reads that follow a `sync`.
+        random_node_ratio: The fraction of reads that are sent to a random node.
+        pipeline: The number of processes that share a session.
+    """
+
+    keys: Annotated[int, Meta(ge=1, le=1000)] = 4
+    read_ratio: Probability = 0.5
+    multis: Probability = 0.15
+    closes: Probability = 0.03
+    watches: Probability = 0.2
+    syncs: Probability = 0.08
+    random_node_ratio: Probability = 0.1
+    pipeline: Annotated[int, Meta(ge=1, le=100)] = 1
+
+    def __post_init__(self) -> None:
+        if self.multis + self.closes > 1:
+            message = "`multis` and `closes` must add up to 1 or less"
+            raise OptionError(("multis",), message, OptionCode.CONFLICT)
 
 
 class Client:
     """Makes the clients' operations; `heard` takes how each ended."""
 
     def __init__(
-        self, names: Sequence[str], nodes: Sequence[NodeId], mix: Mix, rng: Random
+        self, names: Sequence[str], nodes: Sequence[NodeId], mix: TreeOptions, rng: Random
     ) -> None:
         self.sketch = Sketch(PARENTS, names)
         self._nodes, self._mix, self._rng = nodes, mix, rng
@@ -63,10 +80,10 @@ class Client:
                 del self._synced[process]
                 return self._read(process, node)
         rng, mix = self._rng, self._mix
-        if rng.random() >= mix.read:
+        if rng.random() >= mix.read_ratio:
             return self._update()
-        node = rng.choice(self._nodes) if rng.random() < mix.spread else UNSET
-        if rng.random() < mix.sync:
+        node = rng.choice(self._nodes) if rng.random() < mix.random_node_ratio else UNSET
+        if rng.random() < mix.syncs:
             path = None if rng.random() < 0.3 else rng.choice(self.sketch.parents)
             return invoke("sync", path, node=node)
         return self._read(-1, node)
@@ -96,7 +113,7 @@ class Client:
             path = rng.choice(rng.choice(choices))
         else:
             path = self._one(there=rng.random() < 0.75)
-        watch = rng.random() < self._mix.watch
+        watch = rng.random() < self._mix.watches
         return invoke(f, [path, True] if watch else path, process=process, node=node)
 
     def _one(self, there: bool) -> str:
@@ -116,9 +133,9 @@ class Client:
         draw = rng.random()
         if not any(self.sketch.is_there(path) for path in self.sketch.parents):
             return invoke(*self._create_of(rng.choice(self.sketch.parents), ""))
-        if draw < mix.close:
+        if draw < mix.closes:
             return invoke("close")
-        if draw < mix.close + mix.multi:
+        if draw < mix.closes + mix.multis:
             return invoke("multi", self._multi())
         return invoke(*self._single())
 
@@ -195,50 +212,22 @@ class Client:
         return ["create", path, self._data(), ""]
 
 
-def tree(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (4: names below each of three parents), `read_share` (0.5), `multis` (0.15)
-    and `closes` (0.03; shares of what is not a read), `watches` (0.2), `syncs` (0.08) and `spread`
-    (0.1; shares of reads that set a watch, are a sync with a read after it, go through a named
-    node), `pipeline` (1: processes that share a session). Raises ValueError."""
+def tree(options: TreeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of random operations on znodes."""
     from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
 
-    mix, names, pipeline = _options(options)
-    client = Client(names, nodes, mix, rng)
+    client = Client([f"x{key}" for key in numbered_keys(options.keys)], nodes, options, rng)
     needs = {"create", "delete", "setData", *READS, "sync"}
-    needs |= {f for f, part in (("multi", mix.multi), ("close", mix.close)) if part}
+    needs |= {f for f, part in (("multi", options.multis), ("close", options.closes)) if part}
     return Workload(
         name="tree",
         needs=frozenset(needs),
         generator=Listening(client, gen.lift(client)),
         final=gen.lift(_AtTheEnd(client.sketch, nodes)),
         checkers={"zookeeper": ZooKeeperGuarantee()},
-        pipeline=pipeline,
+        pipeline=options.pipeline,
         listable=True,
     )
-
-
-SHARES = {
-    "read_share": "read",
-    "multis": "multi",
-    "closes": "close",
-    "watches": "watch",
-    "syncs": "sync",
-    "spread": "spread",
-}
-
-
-def _options(options: Mapping[str, Any]) -> tuple[Mix, list[str], int]:
-    option_parsers.known(options, ("keys", "pipeline", *SHARES))
-    shares = {
-        field: option_parsers.share(options, name)
-        for name, field in SHARES.items()
-        if name in options
-    }
-    mix = Mix(**shares)
-    if mix.multi + mix.close > 1:
-        raise ValueError("multis and closes: together at most 1")
-    names = [f"x{i}" for i in range(1, 1 + option_parsers.count(options, "keys", 4, 1000))]
-    return mix, names, option_parsers.count(options, "pipeline", 1, 100)
 
 
 class _AtTheEnd:

@@ -183,18 +183,18 @@ COUNTED = {  # the plan that counts its messages, and the change that makes its 
     "ZooKeeper-like, sync": ("messages-zookeeper", ("workload.read_mode=sync",)),
 }
 READ_SHARES = (100, 90, 50, 10, 0)  # per cent of reads
-ALONE = ("concurrency=1", "rate=50", "workload.keys=1", "workload.read_share=0.5")
+ALONE = ("concurrency=1", "rate=50", "workload.keys=1", "workload.read_ratio=0.5")
 MANY = 90  # of these the text speaks
 
 
 def _three(lab: Lab) -> Measurement:
     messages = {
-        (name, f): measured(lab, plan, *sets, f"workload.read_share={share}")
+        (name, f): measured(lab, plan, *sets, f"workload.read_ratio={share}")
         for name, (plan, sets) in COUNTED.items()
         for f, share in (("read", 1), ("write", 0))
     }
     runs = {
-        (name, share): lab.run(plan, f"workload.read_share={share / 100}")
+        (name, share): lab.run(plan, f"workload.read_ratio={share / 100}")
         for name, plan in THREE.items()
         for share in READ_SHARES
     }

@@ -127,7 +127,7 @@ def _reads(lab: Lab) -> Measurement:
     ]
     shares = _shares(craq)
     at_tail = _shares(plain)
-    alone = measured(lab, "messages-craq", "workload.read_share=1")
+    alone = measured(lab, "messages-craq", "workload.read_ratio=1")
     return Measurement(
         paper="any replica answers, and still linearizably; read throughput grows with the chain",
         ours=f"reads answered by head, middle, tail: CRAQ {_percent(shares)}, plain chain "

@@ -122,7 +122,7 @@ def _throughput(lab: Lab) -> Measurement:
 def _rate(lab: Lab, name: str, n: int, share: int) -> float:
     """Operations a second, of the paper's seconds."""
     plan = SYSTEMS[name][0]
-    reads = f"workload.read_share={1 - share / 100:g}"
+    reads = f"workload.read_ratio={1 - share / 100:g}"
     run = lab.run(plan, f"nodes={n}", reads, judged=False, ask="n1" if name == "primary" else "")
     assert not run.violated, run.violated
     until = run.plan.time_limit

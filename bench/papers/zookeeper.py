@@ -25,7 +25,7 @@ SIZES = (3, 5, 7)
 
 def _reads(lab: Lab) -> Measurement:
     def of(share: int) -> list[str]:
-        return [f"workload.read_share={share}"]
+        return [f"workload.read_ratio={share}"]
 
     plan = "messages-zookeeper"
     reads = [measured(lab, plan, f"nodes={n}", *of(1)) for n in SIZES]
@@ -85,7 +85,7 @@ def _sync(lab: Lab) -> Measurement:
     old = [sum(len(stale(run)) for run in runs) for runs in (plain, synced, stormy)]
     seen = [count(runs, "read") for runs in (plain, synced, stormy)]
     price = [
-        measured(lab, "messages-zookeeper", "workload.read_share=1", f"workload.{mode}").all
+        measured(lab, "messages-zookeeper", "workload.read_ratio=1", f"workload.{mode}").all
         for mode in ("read_mode=plain", "read_mode=sync")
     ]
     return Measurement(

@@ -41,7 +41,7 @@ Curve = dict[float, float]  # operations a second by the share of reads
 def _curve(lab: Lab, n: int, shares: Sequence[float] = SHARES, *sets: str) -> Curve:
     curve = {}
     for share in shares:
-        run = lab.run(THROUGHPUT, f"nodes={n}", f"workload.read_share={share}", *sets, judged=False)
+        run = lab.run(THROUGHPUT, f"nodes={n}", f"workload.read_ratio={share}", *sets, judged=False)
         curve[share] = per_second(run, "read", WINDOW) + per_second(run, "write", WINDOW)
     return curve
 

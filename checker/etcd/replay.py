@@ -38,7 +38,7 @@ LOOK_EVERY = 256  # steps, at the budget
 
 
 class Etcd:
-    """The checker `etcd`, of runs of the workload `robustness`."""
+    """The checker `etcd`, of runs of the workload `etcd-robustness`."""
 
     name = "etcd"
 

@@ -12,7 +12,7 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from random import Random
 from types import MappingProxyType
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from msgspec import Struct
 
@@ -21,6 +21,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 
+Topology = Literal["grid", "line", "total", "tree", "tree2", "tree3", "tree4"]
 Body = dict[str, Any]
 
 

@@ -8,9 +8,10 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from weaklink.harness.base.options import Options
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.history.history import History
@@ -24,8 +25,18 @@ LIVENESS = "liveness"  # slows or stalls only: judged by availability, never by 
 CORRECT = "correct"  # keeps every promise, otherwise than usual: must never be accused
 
 
+class WorkloadOptions(Options):
+    """The base class of the options of built-in workloads.
+
+    Attributes:
+        service: The service that the clients connect to, if the system has several.
+    """
+
+    service: str | UnsetType = UNSET
+
+
 class Workload(Struct, frozen=True):
-    """Built by `workloads.REGISTRY[name](nodes=..., rng=..., **options)`.
+    """Built by `workloads.REGISTRY[name](options, nodes=..., rng=...)`.
 
     `needs` are the operations (f) a system must support. `generator` is what clients do until time
     is up, `final` what they do after recovery (the final reads). `checkers` judge the history.
@@ -67,6 +78,11 @@ class Workload(Struct, frozen=True):
         if not self.own or not self.own <= supports:
             return self
         return replace(self, needs=self.own, wrap=None)
+
+
+def numbered_keys(count: int) -> list[int]:
+    """Return the keys 1 to `count`."""
+    return list(range(1, count + 1))
 
 
 def reads_of_every_key(keys: Sequence[Any], nodes: Sequence[NodeId]) -> list[tuple[Any, NodeId]]:

@@ -141,11 +141,11 @@ def _keys(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _reads(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    return _with_option(plan, "read_share", rng.choice((0.1, 0.3, 0.7, 0.9)))
+    return _with_option(plan, "read_ratio", rng.choice((0.1, 0.3, 0.7, 0.9)))
 
 
 def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    return _with_option(plan, "spread", True)
+    return _with_option(plan, "round_robin_reads", True)
 
 
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -171,7 +171,8 @@ def _with_option(plan: Plan, name: str, value: Any) -> Plan:
     return replace(plan, workload=Named(workload.name, {**workload.options, name: value}))
 
 
-VARIED = frozenset({"keys", "read_share", "spread", "readers"})  # options of a workload
+# Options of a workload that do not change what the system guarantees.
+VARIED = frozenset({"keys", "read_ratio", "round_robin_reads", "random_node_ratio", "readers"})
 # In which share of the runs each is drawn, and whether only for simulated cores: a database
 # promises what it does with its own options, and for reads at some nodes.
 CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool], ...] = (

@@ -8,8 +8,18 @@ from weaklink.harness.plan.rename_rules import (
     RenamedKey,
     RenamedValue,
     RenameRule,
+    Rewrite,
     Scope,
 )
+from weaklink.harness.plan.yaml_source import Tree
+
+
+def _unquote_number(node: Tree) -> str | None:
+    """Convert a number that `weaklink maelstrom test` used to save as a string."""
+    if not isinstance(node.value, str) or not node.value.replace(".", "", 1).isdecimal():
+        return None
+    node.value = float(node.value)
+    return f"a quoted number is deprecated; use {node.value}"
 
 
 def _negate(value: object) -> object:
@@ -74,7 +84,28 @@ _DATABASES: tuple[RenameRule, ...] = (
 
 
 # Names and options of workloads.
-_WORKLOADS: tuple[RenameRule, ...] = ()
+_WORKLOADS: tuple[RenameRule, ...] = (
+    RenamedComponent(Scope.WORKLOAD, "robustness", "etcd-robustness"),
+    RenamedKey(Scope.WORKLOAD, "read_share", "read_ratio"),
+    RenamedKey(Scope.WORKLOAD, "put_share", "put_ratio"),
+    RenamedKey(Scope.WORKLOAD, "poll_share", "poll_ratio"),
+    RenamedKey(Scope.WORKLOAD, "cas_share", "cas_ratio"),
+    RenamedKey(Scope.WORKLOAD, "hot_share", "hot_ratio"),
+    RenamedKey(Scope.WORKLOAD, "most_parts", "max_txn_length"),
+    RenamedKey(Scope.WORKLOAD, "most_writes", "max_writes_per_key"),
+    RenamedKey(Scope.WORKLOAD, "most", "max_transfer", only=("bank",)),
+    RenamedKey(Scope.WORKLOAD, "patience", "retry_timeout"),
+    RenamedKey(Scope.WORKLOAD, "think", "think_time"),
+    RenamedKey(Scope.WORKLOAD, "hold", "hold_time"),
+    RenamedKey(Scope.WORKLOAD, "freeze", "pause_probability"),
+    RenamedKey(Scope.WORKLOAD, "die", "crash_probability"),
+    RenamedKey(Scope.WORKLOAD, "guard", "fencing", only=("lock",)),
+    RenamedKey(
+        Scope.WORKLOAD, "spread", "round_robin_reads", only=("register", "cas-register", "kv")
+    ),
+    RenamedKey(Scope.WORKLOAD, "spread", "random_node_ratio", only=("tree",)),
+    Rewrite(Scope.WORKLOAD, "availability", _unquote_number, systems=("maelstrom",)),
+)
 
 
 # Names and options of faults.

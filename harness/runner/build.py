@@ -69,7 +69,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.mutation.op_semantics import ASKS, asking, asks
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
-    OPERATIONS,
     PROGRAM,
     SERVICES,
     Logs,
@@ -535,7 +534,7 @@ def _variant(whose: str, name: Any, known: Mapping[str, Variant]) -> Variant:
 def workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     """The plan's workload, with the variant that its option `bug` plants. `nodes` are the plan's,
     where they are known already. Raises UserError for an unknown name or option."""
-    from weaklink.workloads import BUGS, OWN, REGISTRY
+    from weaklink.workloads import OWN, REGISTRY
 
     name, nodes = plan.workload.name, nodes or _nodes(plan)
     if is_own(name):
@@ -543,10 +542,8 @@ def workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     known = OWN.get(effective_system(plan).name, REGISTRY)
     if name not in known:
         raise UserError(f"unknown workload {name!r}: {nearest(name, set(known))}")
-    options = dict(plan.workload.options)
-    if effective_system(plan).name == SERVICES and name != OPERATIONS:
-        options.pop("service", None)  # which says who clients turn to, not what they do
-    bug = options.pop("bug", None) if name in BUGS else None
+    options = plan.workload.options
+    bug = options.get("bug")  # only the options of recipes declare it
     try:
         arguments = _arguments(known[name], options)
         built = known[name](nodes=nodes, rng=stream(plan.seed, "workload"), **arguments)

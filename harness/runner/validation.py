@@ -37,7 +37,7 @@ from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import moments, why_never
-from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan
+from weaklink.harness.plan.schema import OPERATIONS, SERVICES, Listed, Named, Plan
 
 Mistakes = Iterator[tuple[str, str]]
 
@@ -76,10 +76,13 @@ def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
             what = f"it has {load.keys} keys, and {{key}} is missing in {', '.join(unsaid)}"
             yield "workload", f"{what}: write it there, or `keys: 1` here"
     given, handed = plan.system.options, load.system_options  # it judges by what it hands on
-    for name in plan.workload.options:
-        if name in handed and name in given and handed[name] != given[name]:
-            what = f"{handed[name]!r}, but system.{name} is {given[name]!r}: give it once"
+    for name, value in plan.workload.options.items():
+        if name in handed and name in given and value != given[name]:
+            what = f"{value!r}, but system.{name} is {given[name]!r}: give it once"
             yield f"workload.{name}", what
+    is_built_in = not is_own(plan.workload.name)
+    if is_built_in and "service" in plan.workload.options and plan.system.name != SERVICES:
+        yield "workload.service", "requires a system with `services`"
     if plan.burst_on_role_change and not (plan.rate or load.rate):
         yield (
             "burst_on_role_change",

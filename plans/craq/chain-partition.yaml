@@ -4,7 +4,7 @@ description: >
   the node that is cut off, and the clients that still ask that node are answered nothing once its
   lease is over.
 system: {name: craq, apportioned: false}
-workload: {name: register, keys: 3, spread: true}
+workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: [tail, [tail], one, one-way], interval: 3s}
 time_limit: 20s

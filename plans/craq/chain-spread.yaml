@@ -3,7 +3,7 @@ description: >
   Plain chain replication. Reads come to every node, and each sends them on to the tail; links are
   slow and nodes are killed, so that the head and the middle know of updates that the tail does not.
 system: {name: craq, apportioned: false}
-workload: {name: cas-register, keys: 5, spread: true}
+workload: {name: cas-register, keys: 5, round_robin_reads: true}
 nemesis:
   - {fault: kill, targets: [head, middle, tail], interval: 4s}
   - {fault: packet, targets: [head, middle, tail], delay: 30ms, jitter: 20ms, clients: false, interval: 3s}

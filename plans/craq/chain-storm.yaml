@@ -3,7 +3,7 @@ description: >
   Plain chain replication under partitions, kills, pauses and slow, lossy links, overlapping, of
   replicas, managers and servers of the ensemble alike. Reads are asked of every node.
 system: {name: craq, apportioned: false, timeout: 2s}
-workload: {name: cas-register, keys: 4, spread: true}
+workload: {name: cas-register, keys: 4, round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: [one, one-way, manager, majorities-ring, leader], interval: 3s}
   - {fault: kill, targets: [head, tail, middle, manager, leader], interval: 2500ms}

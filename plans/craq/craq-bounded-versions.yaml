@@ -3,7 +3,7 @@ description: >
   A replica answers with a clean version as long as no more than two newer ones have come by (CRAQ,
   section 2.3); otherwise it asks the tail. Slow links keep several versions of a key under way.
 system: craq
-workload: {name: kv, keys: 3, spread: true, read_mode: bounded, bound_versions: 2}
+workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound_versions: 2}
 nemesis:
   - {fault: slow, targets: [tail, middle], delay: 60ms, jitter: 30ms, clients: false, at: 1s, duration: 5s, every: 7s}
   - {fault: partition, targets: [one, tail, middle], at: 3s, duration: 3s, every: 8s}

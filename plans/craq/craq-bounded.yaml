@@ -5,7 +5,7 @@ description: >
   which it does not know whether it is committed. Slow links and lost nodes make reads old, and
   never older than that.
 system: craq
-workload: {name: kv, keys: 3, spread: true, read_mode: bounded, bound: 500ms}
+workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound: 500ms}
 nemesis:
   - {fault: partition, targets: [one, tail, middle], at: 2s, duration: 4s, every: 8s}
   - {fault: slow, targets: [tail, middle], delay: 60ms, jitter: 30ms, clients: false, at: 1s, duration: 6s, every: 9s}

@@ -5,7 +5,7 @@ description: >
   middle with an empty disk, and has yet to hear that what it lacked was committed long ago.
 system: {name: craq, join: middle}
 nodes: 4
-workload: {name: kv, keys: 3, spread: true, read_mode: eventual, cas_share: 0}
+workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: eventual, cas_ratio: 0}
 nemesis:
   - {fault: kill, targets: [one, middle, head, tail], at: 1s, duration: 150ms, every: 1s}
   - {fault: kill, wipe: true, targets: [middle, head, tail], interval: 2s}

@@ -5,7 +5,7 @@ description: >
   reads are not linearizable, which is what this plan is to show; when all is healed every replica
   holds the same.
 system: {name: craq, read_mode: eventual}
-workload: {name: register, keys: 3, spread: true}
+workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: [one, tail, middle], at: 2s, duration: 4s, every: 8s}
 time_limit: 16s

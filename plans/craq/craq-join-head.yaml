@@ -4,7 +4,7 @@ description: >
   its successor carries to it all that it lacks, the latest clean versions and all dirty ones, of which
   slow links leave several a key (back-propagation). It answers no read before.
 system: {name: craq, join: head, timeout: 2s}
-workload: {name: cas-register, keys: 2, read_share: 0.4}
+workload: {name: cas-register, keys: 2, read_ratio: 0.4}
 nemesis:
   - {fault: kill, targets: [head, middle, tail, one], interval: 1500ms}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, loss: 0.05, interval: 4s}

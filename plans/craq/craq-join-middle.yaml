@@ -5,7 +5,7 @@ description: >
   had, so that its successor lacks nothing that it can give it.
 system: {name: craq, join: middle, timeout: 2s}
 nodes: 4
-workload: {name: cas-register, keys: 2, read_share: 0.4}
+workload: {name: cas-register, keys: 2, read_ratio: 0.4}
 nemesis:
   - {fault: kill, targets: [head, middle, tail, one], interval: 1500ms}
   - {fault: pause, targets: [head, middle, tail], interval: 2s}

@@ -4,7 +4,7 @@ description: >
   When the layout without it is being written it is cut off from them, too, and not from its clients.
   Its lease has not been renewed meanwhile, or it would answer with what was before.
 system: {name: craq, session: 3s}
-workload: {name: register, keys: 2, spread: true}
+workload: {name: register, keys: 2, round_robin_reads: true}
 nemesis:
   - {fault: slow, links: [[m1, z1], [m1, z2], [m1, z3], [m2, z1], [m2, z2], [m2, z3]], delay: 80ms, jitter: 20ms, at: 1500ms, duration: 3s, every: 6s}
   - {fault: partition, targets: [{n1: [n3], n2: [n3], n3: [n1, n2]}], at: 2s, duration: 3s, every: 6s}

@@ -5,7 +5,7 @@ description: >
   over and none after that, so none of its answers is stale. Once it is back it copies what it missed
   and joins again.
 system: craq
-workload: {name: register, keys: 3, read_share: 0.3, readers: {node: n3, threads: 4}}
+workload: {name: register, keys: 3, read_ratio: 0.3, readers: {node: n3, threads: 4}}
 nemesis:
   - {fault: partition, targets: [n3], at: 3s, duration: 3s, every: 6s}
 time_limit: 26s

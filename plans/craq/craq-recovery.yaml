@@ -4,7 +4,7 @@ description: >
   an update under way when the tail is lost; updates wait until the managers have taken the node for
   lost and its lease is over, and return. The report says how long each kind of operation waited.
 system: craq
-workload: {name: register, keys: 200, read_share: 0.9}
+workload: {name: register, keys: 200, read_ratio: 0.9}
 nemesis:
   - {fault: kill, targets: [head, middle, tail], at: 3s, duration: 2s, every: 5s}
 time_limit: 32s

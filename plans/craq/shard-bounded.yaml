@@ -5,7 +5,7 @@ description: >
   managers and servers of the ensemble are cut off, killed and paused.
 system: {name: craq, chains: 2, spares: 1, join: middle}
 nodes: 7
-workload: {name: kv, keys: 6, spread: true, read_mode: bounded, bound: 500ms}
+workload: {name: kv, keys: 6, round_robin_reads: true, read_mode: bounded, bound: 500ms}
 nemesis:
   - {fault: move-shards, slots: 16, interval: 500ms}
   - {fault: partition, targets: [one, one-way, manager, majorities-ring, leader], interval: 3s}

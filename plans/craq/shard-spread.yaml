@@ -4,7 +4,7 @@ description: >
   that still holds a key from when it was its chain's does not answer for it.
 system: {name: craq, chains: 3}
 nodes: 9
-workload: {name: register, keys: 8, spread: true, read_share: 0.7}
+workload: {name: register, keys: 8, round_robin_reads: true, read_ratio: 0.7}
 nemesis:
   - {fault: move-shards, shards: 3, slots: 16, interval: 250ms}
   - {fault: packet, targets: [middle, tail, head], delay: 40ms, jitter: 30ms, interval: 1500ms}

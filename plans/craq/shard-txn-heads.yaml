@@ -4,7 +4,7 @@ description: >
   written down in that moment is lost. So it must not have told anybody else of it.
 system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
-workload: {name: append, keys: 9, most_parts: 3}
+workload: {name: append, keys: 9, max_txn_length: 3}
 nemesis:
   - {fault: slow, targets: all, delay: 20ms, jitter: 10ms, clients: false, at: 1s, duration: 18s, every: 30s}
   - {fault: partition, targets: {n2: [n1]}, at: 3s, duration: 1500ms, every: 4s}

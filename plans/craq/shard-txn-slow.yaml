@@ -4,7 +4,7 @@ description: >
   others read and write the same keys meanwhile, at every replica. Heads are killed in between.
 system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
-workload: {name: append, keys: 6, most_parts: 2}
+workload: {name: append, keys: 6, max_txn_length: 2}
 nemesis:
   - {fault: slow, targets: [minority, one, head], delay: 40ms, jitter: 30ms, clients: false, interval: 3s}
   - {fault: kill, targets: [head, one], interval: 2500ms}

@@ -4,7 +4,7 @@ description: >
   managers and servers of the ensemble alike.
 system: {name: craq, chains: 2, spares: 1, timeout: 3s}
 nodes: 7
-workload: {name: append, keys: 8, most_parts: 3}
+workload: {name: append, keys: 8, max_txn_length: 3}
 nemesis:
   - {fault: partition, targets: [one, one-way, manager, majorities-ring, leader], interval: 3s}
   - {fault: kill, targets: [head, tail, middle, manager, leader], interval: 2500ms}

@@ -5,7 +5,7 @@ description: >
   refused. https://etcd.io/docs/v3.5/learning/why/#notes-on-the-usage-of-lock-and-lease
 system: {name: etcd, timeout: 10s, lock_timeout: 15s, lease: 2}
 driver: live
-workload: {name: lease-lock, keys: 8, hold: 300ms, fenced: true}
+workload: {name: lease-lock, keys: 8, hold_time: 300ms, fenced: true}
 nemesis:
   - {fault: pause, targets: follower, at: 2s, duration: 6s, every: 9s}
 time_limit: 37s

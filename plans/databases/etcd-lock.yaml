@@ -7,7 +7,7 @@ description: >
   still are no leaders: a new leader gives every lease its whole time again.
 system: {name: etcd, timeout: 10s, patience: 15s, lease: 2}
 driver: live
-workload: {name: lease-lock, keys: 8, hold: 300ms}
+workload: {name: lease-lock, keys: 8, hold_time: 300ms}
 nemesis:
   - {fault: pause, targets: follower, at: 2s, duration: 6s, every: 9s}
 time_limit: 37s

@@ -5,7 +5,7 @@ description: >
   before it acknowledges, and finds by its checksums where its log ends.
 system: etcd
 driver: live
-workload: {name: register, keys: 5, read_share: 0.2}
+workload: {name: register, keys: 5, read_ratio: 0.2}
 nemesis:
   - {fault: slow-disk, targets: all, delay: 400ms, at: 2s, duration: 1s, every: 4s}
   - {fault: torn-write, targets: [all, majority], at: 2300ms, duration: 200ms, every: 4s}

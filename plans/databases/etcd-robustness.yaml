@@ -5,7 +5,7 @@ description: >
   https://etcd.io/docs/v3.6/learning/api_guarantees/
 system: etcd
 driver: live
-workload: robustness
+workload: etcd-robustness
 nemesis:
   - {fault: partition, targets: [leader, one, one-way], at: 2s, duration: 3s, every: 10s}
   - {fault: kill, targets: [leader, one], at: 6s, duration: 2s, every: 10s}

@@ -7,7 +7,7 @@ description: >
 system: galera
 driver: live
 nodes: 3
-workload: {name: append, keys: 1, most_parts: 2, level: snapshot-isolation}
+workload: {name: append, keys: 1, max_txn_length: 2, level: snapshot-isolation}
 time_limit: 6s
 concurrency: 9
 rate: 200

@@ -6,7 +6,7 @@ description: >
 system: {name: galera, settings: {wsrep_sync_wait: 15}}
 driver: live
 nodes: 3
-workload: {name: register, keys: 1, spread: true}
+workload: {name: register, keys: 1, round_robin_reads: true}
 time_limit: 10s
 concurrency: 3
 recovery_time: 1s

@@ -9,7 +9,7 @@ description: >
   is lost (3.10.8).
 system: {name: rabbitmq, queue: mirrored, partitions: autoheal}
 driver: live
-workload: {name: total-queue, keys: 1, put_share: 0.8}
+workload: {name: total-queue, keys: 1, put_ratio: 0.8}
 nemesis:
   - {fault: partition, targets: [n1], at: 3s, duration: 14s}
 time_limit: 19s

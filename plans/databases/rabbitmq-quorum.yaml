@@ -6,7 +6,7 @@ description: >
   with 3.10.8, nor with 4.0.5.
 system: {name: rabbitmq, queue: quorum, partitions: pause_minority}
 driver: live
-workload: {name: total-queue, keys: 1, put_share: 0.8}
+workload: {name: total-queue, keys: 1, put_ratio: 0.8}
 nemesis:
   - {fault: partition, targets: [n1], at: 3s, duration: 14s}
 time_limit: 19s

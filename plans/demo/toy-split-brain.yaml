@@ -4,7 +4,7 @@ description: >
   itself for the only one left and serves alone: writes are lost and reads are old.
 system: toy
 nodes: 2
-workload: {name: register, keys: 3, spread: true}
+workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: [n1], at: 4s, duration: 10s}
 time_limit: 20s

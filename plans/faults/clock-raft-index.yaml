@@ -4,7 +4,7 @@ description: >
   forward and back, and strobe. But each read waits for a round of messages that shows that the
   leader still leads, and votes and entries have terms: nothing that is promised hangs on a time.
 system: {name: raft, read_mode: index}
-workload: {name: kv, keys: 2, kinds: [register], spread: true}
+workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: leader, at: 1s, duration: 2s, every: 5s}
   - {fault: bump-clock, targets: leader, delta: -3s, jitter: 1s, at: 1100ms, duration: 3s, every: 5s}

@@ -4,7 +4,7 @@ description: >
   lease still runs its clock is set back: by that clock the lease goes on, while the others elect a
   leader that takes writes. A lease allows for clocks of other speeds, not for clocks that jump.
 system: {name: raft, read_mode: lease}
-workload: {name: kv, keys: 2, kinds: [register], spread: true}
+workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: leader, at: 1s, duration: 2s, every: 5s}
   - {fault: bump-clock, targets: leader, delta: -3s, jitter: 1s, at: 1100ms, duration: 3s, every: 5s}

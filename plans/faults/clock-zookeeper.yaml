@@ -5,7 +5,7 @@ description: >
   that should have lived on, or live for longer; but a session ends in the log, for all at one
   place, so that every promise about order, sessions and watches holds.
 system: {name: zookeeper, session_timeout: 1200ms, keep_log: true}
-workload: {name: tree, closes: 0.15, spread: 0.05}
+workload: {name: tree, closes: 0.15, random_node_ratio: 0.05}
 nemesis:
   - {fault: bump-clock, targets: [leader, one, all], interval: 2s}
   - {fault: strobe-clock, targets: [leader, one], interval: 3s}

@@ -4,7 +4,7 @@ description: >
   have, they answer nothing more under their lease.
 system: {name: raft, read_mode: lease, heartbeat: 100ms, timeout: 1s}
 nodes: 5
-workload: {name: kv, keys: 2, kinds: [register], spread: true}
+workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
 nemesis:
   - {fault: membership, targets: leader, interval: 300ms}
   - {fault: packet, targets: leader, delay: 20ms, jitter: 20ms, interval: 2s}

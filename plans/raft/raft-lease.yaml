@@ -5,7 +5,7 @@ description: >
   at once, all over slow links: nobody is elected while another's lease may run, so reads stay linearizable.
 system: {name: raft, read_mode: lease, timeout: 2s}
 nodes: 5
-workload: {name: kv, keys: 3, kinds: [register], spread: true}
+workload: {name: kv, keys: 3, kinds: [register], round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: [one-way, leader, one], interval: 1500ms}
   - {fault: kill, targets: [one, minority], at: 500ms, duration: 5ms, every: 500ms}

@@ -4,7 +4,7 @@ description: >
   lists and counters read under a lease, with snapshots every few entries.
 system: {name: raft, read_mode: lease, snapshot_every: 100, timeout: 2s}
 nodes: 5
-workload: {name: kv, keys: 6, spread: true}
+workload: {name: kv, keys: 6, round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: [one, one-way, leader, majorities-ring, minority], interval: 3s}
   - {fault: kill, targets: [leader, one, majority, follower], interval: 2500ms}

@@ -4,7 +4,7 @@ description: >
   server and some expire. A session that moves never sees an older state; what it left open at the old
   server is refused there; its ephemerals go in the entry that ends it.
 system: {name: zookeeper, session_timeout: 1200ms, keep_log: true}
-workload: {name: tree, closes: 0.15, spread: 0.05}
+workload: {name: tree, closes: 0.15, random_node_ratio: 0.05}
 nemesis:
   - {fault: partition, targets: [one, leader, one-way], clients: true, interval: 3s}
   - {fault: pause, targets: [one, follower, leader], interval: 4s}

@@ -3,7 +3,7 @@ description: >
   Most reads set a watch. Its event must come before the first answer from a state that has the change,
   once, and also where the session has moved to another server meanwhile.
 system: {name: zookeeper, session_timeout: 2s, keep_log: true}
-workload: {name: tree, watches: 0.8, read_share: 0.6, multis: 0.25, closes: 0.06, pipeline: 2}
+workload: {name: tree, watches: 0.8, read_ratio: 0.6, multis: 0.25, closes: 0.06, pipeline: 2}
 nemesis:
   - {fault: partition, targets: [one, leader, one-way], clients: true, interval: 3s}
   - {fault: kill, targets: [one, leader], interval: 3s}

@@ -19,7 +19,7 @@ Locks, by the lock service (v3lock), for `op.key` k at "lock/<k>":
 - write-locked: a write of [token, value] within a txn that compares whether the lock with this
   token, which the client has been given, is held still; else fail refused.
 
-For the workload `robustness`, values are requests and answers as etcd's own reports have them
+For the workload `etcd-robustness`, values are requests and answers as etcd's own reports have them
 (harness/history/formats/etcd.py):
 - range, transact, grant, revoke, compact: one request each. That a revision is compacted is an
   answer, and so ok.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from random import Random
 from typing import Any
 
 import pytest
 
-from weaklink.harness.base.options import OptionErrors, format_path
+from weaklink.harness.base.options import OptionErrors, convert_options, format_path, options_type
+from weaklink.harness.contracts.workload import Workload
 
 
 def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[tuple[str, str]]:
@@ -15,3 +17,17 @@ def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> lis
     with pytest.raises(OptionErrors) as raised:
         call(*args, **kwargs)
     return [(format_path(error.path), error.code) for error in raised.value.errors]
+
+
+def invalid_paths(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[str]:
+    """Return the dotted path of each OptionError that the call must raise."""
+    return [path for path, _ in option_errors(call, *args, **kwargs)]
+
+
+def build_workload(
+    factory: Callable[..., Workload], *, nodes: Sequence[str], rng: Random, **options: Any
+) -> Workload:
+    """Build a workload from options as a plan writes them."""
+    declared = options_type(factory)
+    assert declared is not None
+    return factory(convert_options(declared, options), nodes=nodes, rng=rng)

@@ -18,19 +18,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from weaklink.checker.zookeeper_recipes.barrier import Barrier, Pace
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, duration
+from weaklink.harness.base.durations import MS, SECOND, serialize_duration
+from weaklink.harness.base.options import Duration
 from weaklink.harness.client.composite_ops import Await, Die, Do, Freeze, Running, Sleep
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.base import bits_of
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, WATCH, Op, fail, info, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
     ANY,
@@ -43,8 +43,8 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     mishaps,
 )
 from weaklink.workloads.zookeeper_recipes.lock import NEEDS, Waiting
+from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-OPTIONS = ("size", "freeze", "die", "hold", "patience", "session")
 OUT = ["unavailable", "it is not in the round: its session has ended"]
 
 
@@ -208,17 +208,23 @@ def _created(path: str) -> Callable[[Op], bool]:
     return lambda line: is_end(line) or (line.f == WATCH and line.value == ["created", path])
 
 
-def barrier(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `size` (4 participants of each barrier; as many barriers as the plan's concurrency
-    allows), `freeze` and `die` (shares of computings in which a client stands still past its
-    session, or dies), `hold` (100ms: the longest computing), `patience` (10s: how long a client
-    waits for the others before it ends), `session` ("2s": the sessions' timeout). Raises
-    ValueError."""
-    option_parsers.known(options, OPTIONS)
-    size = option_parsers.count(options, "size", 4, 100)
-    session = options.get("session", "2s")
-    hold = duration(options.get("hold", "100ms"))
-    party = Party(hold=hold, size=size, **mishaps(options, margin=10 * SECOND))
+class BarrierOptions(HolderOptions):
+    """Enter and leave double barriers together.
+
+    Attributes:
+        size: The number of participants of each barrier. The plan's `concurrency` determines the
+            number of barriers.
+        hold_time: The maximum time that a participant works inside the barrier.
+    """
+
+    size: Annotated[int, Meta(ge=1, le=100)] = 4
+    hold_time: Duration = 100 * MS
+
+
+def barrier(options: BarrierOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of participants that enter, compute and leave."""
+    size, session = options.size, serialize_duration(options.session)
+    party = Party(hold=options.hold_time, size=size, **mishaps(options, margin=10 * SECOND))
     rounds = Rounds(size)
     return Workload(
         name="barrier",
@@ -226,7 +232,7 @@ def barrier(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload
         generator=Playing(rounds),
         final=Playing(rounds, last=True),
         checkers={"barrier": Barrier(size), "progress": Pace(size, session=session)},
-        system_options={"session_timeout": session},
+        system_options=options.system_options(),
         wrap=Clients(Participant, party),
         asks=frozenset({"enter", "compute", "leave"}),
     )

@@ -18,19 +18,19 @@ from __future__ import annotations
 from collections.abc import Generator, Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Meta, Struct
 
 from weaklink.checker.zookeeper_recipes.config import Config
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos, duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Duration, Period
 from weaklink.harness.client.composite_ops import Await, Do, Pipeline, Recipe, Running, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, WATCH, Op, fail, info, invoke, ok
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
@@ -40,6 +40,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     done,
     is_end,
 )
+from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
 Answers = Generator[Any, Any, list[Op]]  # a part of a recipe: what came of its steps
 
@@ -202,24 +203,33 @@ class Numbers:
         return invoke("configure", next(self._numbers), key=self._key)
 
 
-def config(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (1: configurations, each with a thread that changes it; all other threads
-    read), `parts` (5), `every` ("100ms": between the changes of one), `watch` (true: readers watch
-    ready), `patience` ("6s"), `session` ("2s": the sessions' timeout). Raises ValueError."""
-    option_parsers.known(options, ("keys", "parts", "every", "watch", "patience", "session"))
-    keys = option_parsers.keys(options, 1, 100)
-    every = duration(options.get("every", "100ms"))
-    patience = duration(options.get("patience", "6s"))
-    rules = Rules(
-        parts=option_parsers.count(options, "parts", 5, len(NAMES)),
-        watch=option_parsers.flag(options, "watch", True),
-        patience=patience,
-        limit=patience + 60 * SECOND,
-    )
+class ConfigOptions(RecipeOptions):
+    """Update configurations of several znodes, and check that no reader sees a partial update.
+
+    Attributes:
+        keys: The number of configurations. Each has one writer, and the other clients read.
+        parts: The number of znodes in a configuration.
+        every: The time between two updates of a configuration.
+        watch: Make readers watch the `ready` znode.
+        retry_timeout: How long an operation is retried.
+    """
+
+    session: Period = 2 * SECOND
+    keys: Annotated[int, Meta(ge=1, le=100)] = 1
+    parts: Annotated[int, Meta(ge=1, le=len(NAMES))] = 5
+    every: Duration = 100 * MS
+    watch: bool = True
+    retry_timeout: Duration = 6 * SECOND
+
+
+def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of configuration writers and readers."""
+    keys, timeout = numbered_keys(options.keys), options.retry_timeout
+    rules = Rules(options.parts, options.watch, patience=timeout, limit=timeout + 60 * SECOND)
     makers = [Numbers(key) for key in keys]
     writers: list[Any] = []
     for maker in makers:
-        writers += [1, gen.delay(every, gen.lift(maker))]
+        writers += [1, gen.delay(options.every, gen.lift(maker))]
     last = [
         gen.on_threads([thread], gen.until_ok(gen.limit(TRIES, gen.lift(maker))))
         for thread, maker in enumerate(makers)
@@ -231,7 +241,7 @@ def config(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=gen.reserve(*writers, lambda ctx: rng.choice(reads)),
         final=gen.phases(*last, gen.retry(reads, TRIES, TRY_AGAIN)),
         checkers={"config": Config()},
-        system_options={"session_timeout": options.get("session", "2s")},
+        system_options=options.system_options(),
         wrap=Clients(ReadyFile, rules),
         asks=frozenset({"configure", "read"}),
         fewest_clients=len(keys) + 1,

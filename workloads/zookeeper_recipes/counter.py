@@ -18,16 +18,16 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.zookeeper_recipes.counter import Count
+from weaklink.checker.zookeeper_recipes.counter import Count as CountChecker
 from weaklink.checker.zookeeper_recipes.herd import Retries
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos, duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Count, Duration, Period, Probability
 from weaklink.harness.client.composite_ops import Do, Recipe, Running, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import TRIES, TRY_AGAIN
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
@@ -38,6 +38,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     done,
     ended,
 )
+from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
 NEEDS = frozenset({"create", "getData", "setData", "sync"})
 
@@ -129,13 +130,23 @@ def counter_path(key: Any) -> str:
     return f"/counter-{key}"
 
 
-def counter(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (2 counters), `read_share` (0.2), `patience` ("5s": how long an operation is
-    tried again), `session` ("6s": the sessions' timeout). Raises ValueError."""
-    option_parsers.known(options, ("keys", "read_share", "patience", "session"))
-    keys = option_parsers.keys(options, 2)
-    reads = option_parsers.share(options, "read_share", 0.2)
-    patience = duration(options.get("patience", "5s"))
+class CounterRecipeOptions(RecipeOptions):
+    """Increment counters with a read and a conditional write.
+
+    Attributes:
+        keys: The number of counters.
+        read_ratio: The fraction of operations that are reads.
+        retry_timeout: How long an operation is retried.
+    """
+
+    keys: Count = 2
+    read_ratio: Probability = 0.2
+    retry_timeout: Duration = 5 * SECOND
+
+
+def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of increments and reads."""
+    keys, reads, timeout = numbered_keys(options.keys), options.read_ratio, options.retry_timeout
 
     def some(ctx: gen.Context) -> Op:
         f = "read" if rng.random() < reads else "increment"
@@ -146,28 +157,37 @@ def counter(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload
         needs=NEEDS,
         generator=gen.lift(some),
         final=gen.retry([invoke("read", key=key) for key in keys], TRIES, TRY_AGAIN),
-        checkers={"counter": Count()},
-        system_options={"session_timeout": options.get("session", "6s")},
-        wrap=Clients(Counter, Rules(patience, 0, patience + 60 * SECOND)),
+        checkers={"counter": CountChecker()},
+        system_options=options.system_options(),
+        wrap=Clients(Counter, Rules(timeout, 0, timeout + 60 * SECOND)),
         asks=frozenset({"increment", "read"}),
     )
 
 
-def counter_herd(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Every client increments one counter, once, at the same time. Options: `think` ("200ms":
-    between a client's read and its write: long enough for all others to have read too; "0s": how
-    many are refused is a matter of who is faster), `session` ("60s"). Raises ValueError."""
-    option_parsers.known(options, ("think", "session"))
+class CounterHerdOptions(RecipeOptions):
+    """Make all clients increment one counter at the same time, and count the retries.
+
+    Attributes:
+        think_time: The time between a client's read and its write. The count is exact only if all
+            other clients read within this time.
+    """
+
+    session: Period = 60 * SECOND
+    think_time: Duration = 200 * MS
+
+
+def counter_herd(options: CounterHerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload in which every client increments once."""
     far = 100_000 * SECOND
-    rules = Rules(far, duration(options.get("think", "200ms")), far)
+    rules = Rules(far, options.think_time, far)
     turn = [invoke(f, key=1) for f in ("increment", "requests")]
     return Workload(
         name="counter-herd",
         needs=NEEDS,
         generator=gen.then(invoke("prepare", key=1), gen.each_thread(turn)),
         final=gen.retry([invoke("read", key=1)], TRIES, TRY_AGAIN),
-        checkers={"counter": Count(), "retries": Retries()},
-        system_options={"session_timeout": options.get("session", "60s")},
+        checkers={"counter": CountChecker(), "retries": Retries()},
+        system_options=options.system_options(),
         wrap=Clients(Counter, rules),
         asks=frozenset({"increment", "requests"}),
     )

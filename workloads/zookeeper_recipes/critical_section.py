@@ -15,7 +15,7 @@ whether its session has ended.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Sequence
 from itertools import count
 from random import Random
 from typing import Any
@@ -23,14 +23,14 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.client.composite_ops import Die, Do, Freeze, Recipe, Running, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.generator.base import bits_of
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, fail, info, invoke, ok
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
+from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
 ANY = -1  # any version
 NAMES = "abcdefgh"  # of the protected znodes, in the order in which they are written
@@ -55,18 +55,18 @@ class Rules(Struct, frozen=True):
     hold: Nanos = 0  # how long the operation `work` takes
 
 
-def mishaps(options: Mapping[str, Any], margin: Nanos = 30 * SECOND) -> dict[str, Any]:
-    """The fields of Rules for the options `freeze`, `die`, `patience` (10s) and `session` (2s): a
-    client is frozen for longer than its session lasts, and an operation may take `margin` (ns) more
-    than waiting and being frozen do. Raises ValueError."""
-    patience = duration(options.get("patience", "10s"))
-    freeze_for = duration(options.get("session", "2s")) * 3 // 2 + SECOND
+def mishaps(options: HolderOptions, margin: Nanos = 30 * SECOND) -> dict[str, Any]:
+    """Return the fields of `Rules` that `options` determine.
+
+    A pause outlasts the session. An operation may take `margin` longer than its wait and pause.
+    """
+    freeze_for = options.session * 3 // 2 + SECOND
     return {
-        "freeze": option_parsers.share(options, "freeze", 0.0),
+        "freeze": options.pause_probability,
         "freeze_for": freeze_for,
-        "die": option_parsers.share(options, "die", 0.0),
-        "patience": patience,
-        "limit": patience + freeze_for + margin,
+        "die": options.crash_probability,
+        "patience": options.retry_timeout,
+        "limit": options.retry_timeout + freeze_for + margin,
     }
 
 

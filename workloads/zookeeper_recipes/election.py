@@ -14,16 +14,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from weaklink.checker.zookeeper_recipes.leader import Leader
 from weaklink.checker.zookeeper_recipes.lock import LEADER, Progress
 from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import serialize_duration
+from weaklink.harness.base.options import Count
 from weaklink.harness.client.composite_ops import Running
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, Op, fail
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     Clients,
@@ -33,8 +36,8 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     mishaps,
 )
 from weaklink.workloads.zookeeper_recipes.lock import NEEDS, ScalableLock
+from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-OPTIONS = ("keys", "freeze", "die", "writes", "patience", "session")
 STOPPED = "it does not lead: the session of its znode has ended"
 
 
@@ -83,15 +86,23 @@ class Terms(Turns):
             self.ends(event.process)
 
 
-def election(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (1 election), `freeze` and `die` (shares of a leader's writes before which
-    its client stands still past its session, or dies), `writes` (4, of one leader), `patience`
-    (10s: how long a candidate waits), `session` ("2s": the sessions' timeout). Raises
-    ValueError."""
-    option_parsers.known(options, OPTIONS)
-    keys = option_parsers.keys(options, 1)
-    session = options.get("session", "2s")
-    terms = Terms(keys, ["write"] * option_parsers.count(options, "writes", 4, 100), rng)
+class ElectionOptions(HolderOptions):
+    """Elect leaders, which write to a fenced register and resign.
+
+    Attributes:
+        keys: The number of elections.
+        writes: The number of writes by each leader.
+    """
+
+    keys: Count = 1
+    writes: Annotated[int, Meta(ge=1, le=100)] = 4
+
+
+def election(options: ElectionOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of candidates that lead, write and resign."""
+    keys = numbered_keys(options.keys)
+    session = serialize_duration(options.session)
+    terms = Terms(keys, ["write"] * options.writes, rng)
     return Workload(
         name="election",
         needs=NEEDS,
@@ -101,7 +112,7 @@ def election(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workloa
             "leader": Leader(),
             "progress": Progress(session=session, speech=LEADER),
         },
-        system_options={"session_timeout": session},
+        system_options=options.system_options(),
         wrap=Clients(Candidate, Rules(**mishaps(options))),
         asks=frozenset({"lead", "write", "resign"}),
     )

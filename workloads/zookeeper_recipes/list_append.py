@@ -17,14 +17,14 @@ from msgspec import Struct
 
 from weaklink.checker.transactions import STRICTEST, Transactions
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos, duration
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import Count, Duration, Probability
 from weaklink.harness.client.composite_ops import Do, Recipe, Running, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail
-from weaklink.harness.plan import option_parsers
-from weaklink.workloads.transactions import Transacting
+from weaklink.workloads.transactions import MAX_TXN_LENGTH, IsolationLevels, Transacting
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
     FASTER,
@@ -33,6 +33,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     done,
     ended,
 )
+from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
 NEEDS = frozenset({"create", "getData", "setData", "multi"})
 
@@ -119,19 +120,32 @@ def list_path(key: Any) -> str:
     return f"/list-{key}"
 
 
-def list_append(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Transactions of one to four reads and appends. Options: `keys` (8), `read_share` (0.5 of the
-    parts), `patience` ("5s": how long a transaction is tried again), `session` ("6s": the sessions'
-    timeout), `level` ("strict serializable": what they are judged for). Raises ValueError."""
-    option_parsers.known(options, ("keys", "read_share", "patience", "session", "level"))
-    client = Transacting(options, rng)
+class ListAppendOptions(RecipeOptions):
+    """Run optimistic transactions over lists of znodes, and check their isolation level.
+
+    Attributes:
+        keys: The number of lists.
+        read_ratio: The fraction of micro-operations that are reads.
+        retry_timeout: How long a transaction is retried.
+        level: The isolation level to check. Separate several with commas.
+    """
+
+    keys: Count = 8
+    read_ratio: Probability = 0.5
+    retry_timeout: Duration = 5 * SECOND
+    level: IsolationLevels = STRICTEST
+
+
+def list_append(options: ListAppendOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of transactions that read and append."""
+    client = Transacting(options.keys, options.read_ratio, MAX_TXN_LENGTH, rng)
     return Workload(
         name="list-append",
         needs=NEEDS,
         generator=gen.lift(client),
         final=client.finals(),
-        checkers={"transactions": Transactions(options.get("level", STRICTEST))},
-        system_options={"session_timeout": options.get("session", "6s")},
-        wrap=Clients(Lists, Rules(duration(options.get("patience", "5s")))),
+        checkers={"transactions": Transactions(options.level)},
+        system_options=options.system_options(),
+        wrap=Clients(Lists, Rules(options.retry_timeout)),
         asks=frozenset({"txn"}),
     )

@@ -20,18 +20,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Annotated, Any, Literal
+
+from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.checker.zookeeper_recipes.herd import Herd, Messages
 from weaklink.checker.zookeeper_recipes.lock import Atomicity, Lock, Progress
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import MS, SECOND, duration
+from weaklink.harness.base.durations import MS, SECOND, serialize_duration
+from weaklink.harness.base.options import Count, Duration, OptionCode, OptionError, Period
 from weaklink.harness.client.composite_ops import Await, Do, Running, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, OK, WATCH, Op, fail, info, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
@@ -50,6 +52,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     is_end,
     mishaps,
 )
+from weaklink.workloads.zookeeper_recipes.options import HolderOptions, RecipeOptions
 
 
 class Waiting(Critical):
@@ -274,25 +277,39 @@ def _released(op: Op, gone: Op, requests: int) -> Op:
 KINDS: Mapping[str, type[Critical]] = {"simple": SimpleLock, "scalable": ScalableLock}
 NEEDS = frozenset({"create", "delete", "exists", "getData", "getChildren", "setData", "sync"})
 MOST_WOKEN = 1.5  # times, for each acquire of a scalable lock
-OPTIONS = (
-    *("kind", "keys", "guard", "freeze", "die", "parts", "repair", "writes"),
-    *("patience", "session"),
-)
+LockKind = Literal["simple", "scalable"]
 
 
-def lock(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `kind` (simple or scalable), `keys` (2 locks), `guard` (true: the protected znode
-    compares tokens), `freeze` and `die` (shares of critical sections whose client stands still past
-    its session, or dies), `parts` (1: znodes protected by one lock), `repair` (false: a new holder
-    first puts right what it finds half done), `writes` (2, in a critical section), `patience` (10s:
-    how long an acquire waits), `session` ("2s": the sessions' timeout). Raises ValueError."""
-    option_parsers.known(options, OPTIONS)
-    kind = options.get("kind", "scalable")
-    if kind not in KINDS:
-        raise ValueError(f"kind: expected one of {', '.join(KINDS)}, got {kind!r}")
-    rules, session = _rules(options), options.get("session", "2s")
-    keys = option_parsers.keys(options, 2)
-    turns = Turns(keys, _inside(options, rules), rng)
+class LockRecipeOptions(HolderOptions):
+    """Acquire a lock, write the znodes that it protects, and release it.
+
+    Attributes:
+        kind: A `simple` lock wakes all waiters, and a `scalable` lock only the next one.
+        keys: The number of locks.
+        fencing: Reject a write whose fencing token is older than that of the znode.
+        parts: The number of znodes that each lock protects.
+        repair: With several `parts`, make a new holder first complete an interrupted update.
+        writes: The number of writes in a critical section.
+    """
+
+    kind: LockKind = "scalable"
+    keys: Count = 2
+    fencing: bool = True
+    parts: Annotated[int, Meta(ge=1, le=len(NAMES))] = 1
+    repair: bool = False
+    writes: Annotated[int, Meta(ge=1, le=100)] = 2
+
+    def __post_init__(self) -> None:
+        if self.parts > 1 and self.pause_probability:
+            raise OptionError(("pause_probability",), "requires `parts: 1`", OptionCode.CONFLICT)
+
+
+def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of clients that acquire, write and release."""
+    kind, keys = options.kind, numbered_keys(options.keys)
+    session = serialize_duration(options.session)
+    rules = Rules(guard=options.fencing, parts=options.parts, **mishaps(options))
+    turns = Turns(keys, _critical_section(options), rng)
     checkers: dict[str, Any] = {
         "lock": Lock(guarded=rules.guard),
         "herd": Herd(MOST_WOKEN if kind == "scalable" else None),
@@ -306,30 +323,17 @@ def lock(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=Listening(turns, gen.lift(turns)),
         final=final(turns, keys),
         checkers=checkers,
-        system_options={"session_timeout": session},
+        system_options=options.system_options(),
         wrap=Clients(KINDS[kind], rules),
         asks=frozenset({"acquire", "write", "release"}),
     )
 
 
-def _rules(options: Mapping[str, Any]) -> Rules:
-    rules = Rules(
-        guard=option_parsers.flag(options, "guard", True),
-        parts=option_parsers.count(options, "parts", 1, len(NAMES)),
-        **mishaps(options),
-    )
-    if rules.parts > 1 and rules.freeze:
-        raise ValueError("freeze: goes with one protected znode (`parts: 1`) only")
-    return rules
-
-
-def _inside(options: Mapping[str, Any], rules: Rules) -> list[str]:
-    """The operations of a holder."""
-    writes = ["write"] * option_parsers.count(options, "writes", 2, 100)
-    if rules.parts == 1:
+def _critical_section(options: LockRecipeOptions) -> list[str]:
+    writes = ["write"] * options.writes
+    if options.parts == 1:
         return writes
-    repair = option_parsers.flag(options, "repair", False)
-    return [*(["repair"] if repair else []), "read", *writes, "read"]
+    return [*(["repair"] if options.repair else []), "read", *writes, "read"]
 
 
 KEY = 1
@@ -338,22 +342,33 @@ MARGIN = 60 * SECOND
 MIN_HOLD = 50 * MS  # that a holder works: with less some do not wait, and the count is not exact
 
 
-def herd(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `kind` (simple or scalable), `hold` ("200ms": how long each works under the lock:
-    at least 50ms, for the others to queue up again, or the count is not exact), `patience` (60s and
-    100 times `hold`: how long an acquire waits; the run ends then at the latest, if its time was
-    too short for all to get the lock), `session` ("60s"). Raises ValueError."""
-    option_parsers.known(options, ("kind", "hold", "patience", "session"))
-    kind = options.get("kind", "simple")
-    if kind not in KINDS:
-        raise ValueError(f"kind: expected one of {', '.join(KINDS)}, got {kind!r}")
-    hold = duration(options.get("hold", "200ms"))
-    if hold < MIN_HOLD:
-        raise ValueError("hold: expected at least 50ms: with less nothing is counted exactly")
-    patience = MARGIN + TURNS * hold
-    if "patience" in options:
-        patience = duration(options["patience"])
-    limit = patience + hold + MARGIN
+class HerdOptions(RecipeOptions):
+    """Make every client take one lock once, and count the messages that this needs.
+
+    Attributes:
+        kind: A `simple` lock wakes all waiters, and a `scalable` lock only the next one.
+        hold_time: How long each client holds the lock. The other clients need at least 50 ms to
+            queue up again, or the count is not exact.
+        retry_timeout: How long a client waits for the lock. The default is 60 s plus 100 times
+            `hold_time`.
+    """
+
+    session: Period = 60 * SECOND
+    kind: LockKind = "simple"
+    hold_time: Duration = 200 * MS
+    retry_timeout: Duration | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        if self.hold_time < MIN_HOLD:
+            message = f"expected at least {serialize_duration(MIN_HOLD)}, or the count is not exact"
+            raise OptionError(("hold_time",), message, OptionCode.OUT_OF_RANGE)
+
+
+def herd(options: HerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload in which every client acquires the lock once."""
+    kind, hold = options.kind, options.hold_time
+    timeout = MARGIN + TURNS * hold if options.retry_timeout is UNSET else options.retry_timeout
+    limit = timeout + hold + MARGIN
     turn = [invoke(f, key=KEY) for f in ("acquire", "work", "release")]
     return Workload(
         name="herd",
@@ -361,7 +376,7 @@ def herd(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=gen.then(invoke("prepare", key=KEY), gen.each_thread(turn)),
         final=None,
         checkers={"messages": Messages(kind)},
-        system_options={"session_timeout": options.get("session", "60s")},
-        wrap=Clients(KINDS[kind], Rules(patience=patience, limit=limit, hold=hold)),
+        system_options=options.system_options(),
+        wrap=Clients(KINDS[kind], Rules(patience=timeout, limit=limit, hold=hold)),
         asks=frozenset({"acquire", "release"}),
     )

@@ -24,14 +24,14 @@ from msgspec import Struct
 
 from weaklink.checker.zookeeper_recipes.queue import Queue
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos, duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Count, Duration, Probability
 from weaklink.harness.client.composite_ops import Await, Do, Recipe, Running, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.generator.base import bits_of
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, WATCH, Op, fail, info, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     AGAIN,
@@ -43,6 +43,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     is_end,
 )
 from weaklink.workloads.zookeeper_recipes.lock import name_of
+from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
 Taking = Generator[Any, Any, Op | None]  # the end of a take; None: not this item
 
@@ -186,14 +187,26 @@ class Drain:
             del self._left[event.key]
 
 
-def queue(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `keys` (2 queues), `put_share` (0.5), `wait` ("500ms": how long a take waits for an
-    item), `patience` ("5s"), `session` ("6s": the sessions' timeout). Raises ValueError."""
-    option_parsers.known(options, ("keys", "put_share", "wait", "patience", "session"))
-    keys = option_parsers.keys(options, 2)
-    share = option_parsers.share(options, "put_share", 0.5)
-    patience = duration(options.get("patience", "5s"))
-    rules = Rules(duration(options.get("wait", "500ms")), patience, patience + 60 * SECOND)
+class QueueRecipeOptions(RecipeOptions):
+    """Put items into queues of sequential znodes, and take them in order.
+
+    Attributes:
+        keys: The number of queues.
+        put_ratio: The fraction of operations that put an item.
+        wait: How long a take waits for an item if the queue is empty.
+        retry_timeout: How long an operation is retried.
+    """
+
+    keys: Count = 2
+    put_ratio: Probability = 0.5
+    wait: Duration = 500 * MS
+    retry_timeout: Duration = 5 * SECOND
+
+
+def queue(options: QueueRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build a workload of producers and consumers."""
+    keys, share = numbered_keys(options.keys), options.put_ratio
+    rules = Rules(options.wait, options.retry_timeout, options.retry_timeout + 60 * SECOND)
     values = count(1)
 
     def some(ctx: gen.Context) -> Op:
@@ -209,7 +222,7 @@ def queue(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
         generator=gen.lift(some),
         final=gen.on_threads([0], Listening(drain, gen.lift(drain))),
         checkers={"queue": Queue()},
-        system_options={"session_timeout": options.get("session", "6s")},
+        system_options=options.system_options(),
         wrap=Clients(Line, rules),
         asks=frozenset({"put", "take"}),
     )

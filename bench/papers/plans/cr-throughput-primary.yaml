@@ -4,7 +4,7 @@ description: >
   tenth of the paper's, since the toy takes whom it has not heard of for half a second for dead: a
   queue of 25 updates would be longer. So its throughput is ten times the paper's.
 system: {name: toy, timeout: 60s}
-workload: {name: register, keys: 200, read_share: 0.5}
+workload: {name: register, keys: 200, read_ratio: 0.5}
 time_limit: 2400ms
 concurrency: 25
 service_times:

@@ -1,7 +1,7 @@
 title: "Throughput of a chain whose servers all answer queries, against the share of updates: Chain Replication, figure 4"
 description: >
   25 clients, each with one request at a time, as fast as they are answered. `nodes` is the paper's
-  t; `workload.read_share` is set by the claims.
+  t; `workload.read_ratio` is set by the claims.
 system:
   name: craq
   apportioned: true
@@ -12,7 +12,7 @@ system:
   ping: 60s               # nobody asks whether anybody lives while this lasts
   lease: 600s
   detect: 300s
-workload: {name: register, keys: 200, read_share: 0.5, spread: true}
+workload: {name: register, keys: 200, read_ratio: 0.5, round_robin_reads: true}
 time_limit: 24s
 concurrency: 25
 service_times:

@@ -4,7 +4,7 @@ description: >
   so is the leader. Clients ask as fast as they are answered, two at each server.
 system: {name: zookeeper, keep_log: true}
 nodes: 5
-workload: {name: tree, read_share: 0.7, multis: 0, closes: 0, watches: 0, syncs: 0.03, spread: 0}
+workload: {name: tree, read_ratio: 0.7, multis: 0, closes: 0, watches: 0, syncs: 0.03, random_node_ratio: 0}
 nemesis:
   - {fault: kill, targets: [follower, leader], at: 3s, duration: 3s, every: 7s}
 driver: live

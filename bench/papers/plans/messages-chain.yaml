@@ -1,9 +1,9 @@
 title: How many messages an operation of plain chain replication needs
 description: >
   One client that asks one thing at a time, and no faults: what is sent for an operation is over
-  before the next one. `nodes` and `workload.read_share` (0 or 1) are set by the claims.
+  before the next one. `nodes` and `workload.read_ratio` (0 or 1) are set by the claims.
 system: {name: craq, apportioned: false}
-workload: {name: register, keys: 1, read_share: 0}
+workload: {name: register, keys: 1, read_ratio: 0}
 nodes: 3
 time_limit: 30s
 concurrency: 1

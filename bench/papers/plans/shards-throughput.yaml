@@ -12,7 +12,7 @@ system:
   lease: 600s
   detect: 300s
 nodes: 3
-workload: {name: register, keys: 640, read_share: 0}
+workload: {name: register, keys: 640, read_ratio: 0}
 time_limit: 8s
 concurrency: 80
 service_times:

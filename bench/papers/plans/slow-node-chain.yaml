@@ -3,7 +3,7 @@ description: >
   One client writes, one write at a time. What a node is sent by its predecessor or leader costs it
   1 ms, and n2, the middle, so many times as much as the claims say. The times are chosen.
 system: {name: craq, apportioned: false, managers: 1, ensemble: 0}
-workload: {name: register, keys: 20, read_share: 0}
+workload: {name: register, keys: 20, read_ratio: 0}
 time_limit: 20s
 concurrency: 1
 rate: 20

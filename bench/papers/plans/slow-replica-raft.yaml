@@ -2,7 +2,7 @@ title: One slow replica of Raft
 description: >
   The links between one replica and the others are slow for ten seconds; the clients' own are not.
 system: raft
-workload: {name: register, keys: 20, read_share: 0.3}
+workload: {name: register, keys: 20, read_ratio: 0.3}
 nemesis:
   - {fault: packet, targets: [n3], delay: 50ms, at: 5s, duration: 10s, clients: false}
 time_limit: 20s

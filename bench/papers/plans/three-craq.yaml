@@ -3,9 +3,9 @@ description: >
   The same reads and writes on CRAQ, on Raft's key-value store and on the ZooKeeper-like service with
   sync reads, all linearizable. Handling a message costs a node 0.5 ms, whatever it is (but for
   heartbeats and leases): the time is chosen, the number of messages is the protocol's.
-  `workload.read_share` and `concurrency` are set by the claims.
+  `workload.read_ratio` and `concurrency` are set by the claims.
 system: {name: craq, managers: 1, ensemble: 0}
-workload: {name: register, keys: 20, read_share: 0.9}
+workload: {name: register, keys: 20, read_ratio: 0.9}
 time_limit: 5s
 concurrency: 30
 service_times:

@@ -3,7 +3,7 @@ description: >
   Five saturated servers. A follower is lost and comes back, then the leader. The paper has 30 % writes,
   with which our leader, and not the reads, would be what is saturated; so here they are 10 %.
 system: {name: zookeeper, timeout: 4s, session_timeout: 3s, election_timeout: 80ms, heartbeat: 15ms, snapshot_every: 0}
-workload: {name: load, keys: 20, read_share: 0.9}
+workload: {name: load, keys: 20, read_ratio: 0.9}
 nemesis:
   - {fault: kill, targets: [follower, leader], at: 1s, duration: 1s, every: 2s}
 nodes: 5

@@ -3,7 +3,7 @@ description: >
   As many clients as saturate the servers, each drawing a read or a write by the share of reads. The
   servers' costs are stated below; how many operations a second come out is the protocol's doing.
 system: {name: zookeeper, timeout: 20s, session_timeout: 60s, election_timeout: 2s, heartbeat: 200ms, snapshot_every: 0}
-workload: {name: load, keys: 20, read_share: 1.0}
+workload: {name: load, keys: 20, read_ratio: 1.0}
 concurrency: 20n
 time_limit: 220ms
 recovery_time: 0s

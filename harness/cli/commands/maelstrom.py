@@ -16,13 +16,13 @@ from msgspec.structs import fields, replace
 from weaklink.harness.base.durations import SECOND, typed
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue, nearest
 from weaklink.harness.base.exit_codes import worst_across
-from weaklink.harness.base.options import OptionCode
+from weaklink.harness.base.options import OptionCode, options_type
 from weaklink.harness.cli.commands import run
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Named, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import program
-from weaklink.workloads.maelstrom import MAELSTROM, options_of
+from weaklink.workloads.maelstrom import MAELSTROM
 
 FAULTS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans have it
     "partition": {"fault": "partition", "targets": ["one", "majority", "majorities-ring"]},
@@ -37,8 +37,8 @@ FAULTS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans
 # Flags by the field of the plan that they set, where it has another name.
 FIELDS = {
     "workload.keys": "key-count",
-    "workload.most_parts": "max-txn-length",
-    "workload.most_writes": "max-writes-per-key",
+    "workload.max_txn_length": "max-txn-length",
+    "workload.max_writes_per_key": "max-writes-per-key",
     "workload.level": "consistency-models",
 }
 
@@ -99,7 +99,8 @@ def plan_of(flags: Flags) -> Plan:
             mistakes.append(ValidationIssue(location, "", error.args[0], OptionCode.INVALID_VALUE))
             return default
 
-    known = options_of(flags.workload) if flags.workload in MAELSTROM else ()
+    declared = options_type(MAELSTROM[flags.workload]) if flags.workload in MAELSTROM else None
+    known = declared.__struct_fields__ if declared else ()
     faults = [name.strip() for name in flags.nemesis.split(",") if name.strip()]
     plan = Plan(
         name=f"maelstrom-{flags.workload}",
@@ -119,11 +120,11 @@ def plan_of(flags: Flags) -> Plan:
                 option: value
                 for option, value in (
                     ("keys", flags.key_count),
-                    ("most_parts", flags.max_txn_length),
-                    ("most_writes", flags.max_writes_per_key),
+                    ("max_txn_length", flags.max_txn_length),
+                    ("max_writes_per_key", flags.max_writes_per_key),
                     ("level", flags.consistency_models),
                     ("topology", flags.topology),
-                    ("availability", flags.availability),
+                    ("availability", _number_or_text(flags.availability)),
                 )
                 if value is not None and option in known  # as there, others have no effect
             },
@@ -149,6 +150,13 @@ def plan_of(flags: Flags) -> Plan:
     if mistakes:
         raise PlanError(mistakes)
     return plan
+
+
+def _number_or_text(text: str | None) -> float | str | None:
+    try:
+        return None if text is None else float(text)
+    except ValueError:
+        return text
 
 
 def _clients(text: str, flags: Flags) -> int:

@@ -84,7 +84,7 @@ def _killing(plan: Plan) -> Plan:
     )
 
 
-READ_MORE = (_workload(read_share=0.5), _workload(read_share=0.8, keys=2))
+READ_MORE = (_workload(read_ratio=0.5), _workload(read_ratio=0.8, keys=2))
 KILL = Change(
     "add a plan in which all nodes go down at once",
     _killing,
@@ -97,7 +97,7 @@ CHANGES: Mapping[str, Sequence[Change]] = {
     "dropped": READ_MORE,
     "old": READ_MORE,
     "twice": READ_MORE,
-    "half": (_workload(most_parts=4),),
+    "half": (_workload(max_txn_length=4),),
     "forgotten": (KILL,),
 }
 

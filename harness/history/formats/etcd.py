@@ -28,7 +28,7 @@ from weaklink.harness.history.op import FAIL, OK, UNREADABLE
 T = TypeVar("T")
 
 FOLDER = "etcd-report"  # in the folder of a run
-WORKLOAD = "robustness"  # whose runs have one
+WORKLOAD = "etcd-robustness"  # whose runs have one
 FOLLOW = "follow"  # the f of a watch in our histories
 OPERATIONS, WATCHES = "operations.json", "watch.json"
 PUT: Final = "put-operation"
@@ -298,7 +298,7 @@ def opened(folder: Path) -> Iterator[Report]:
 
 
 def of_history(history: History) -> Report:
-    """The report of a run of the workload `robustness`."""
+    """The report of a run of the workload `etcd-robustness`."""
     return Report(*_split(history))
 
 

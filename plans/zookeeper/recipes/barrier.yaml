@@ -5,7 +5,7 @@ description: >
   begins a round before all have entered it, nobody leaves before all have finished or are gone, and
   rounds do not mix.
 system: zookeeper
-workload: {name: barrier, size: 4, freeze: 0.01, die: 0.01}
+workload: {name: barrier, size: 4, pause_probability: 0.01, crash_probability: 0.01}
 nemesis:
   - {fault: partition, targets: [leader, one, majority, one-way], at: 1s, duration: 4s, every: 11s}
   - {fault: kill, targets: [one, leader], at: 4s, duration: 4s, every: 11s}

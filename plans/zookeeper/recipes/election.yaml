@@ -5,7 +5,7 @@ description: >
   stops as soon as it hears that its session has ended, no write of an older leader is accepted after
   one of a newer, and where there are candidates somebody leads soon.
 system: zookeeper
-workload: {name: election, writes: 3, freeze: 0.015, die: 0.015}
+workload: {name: election, writes: 3, pause_probability: 0.015, crash_probability: 0.015}
 nemesis:
   - {fault: partition, targets: [leader, one, majority, one-way], at: 1s, duration: 4s, every: 11s}
   - {fault: kill, targets: [one, leader], at: 4s, duration: 4s, every: 11s}

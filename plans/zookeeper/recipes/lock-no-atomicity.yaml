@@ -4,7 +4,7 @@ description: >
   session runs out, the lock goes to the next, and that one reads what was left. Invalid with every
   seed.
 system: zookeeper
-workload: {name: lock, keys: 2, parts: 3, die: 0.15, writes: 1}
+workload: {name: lock, keys: 2, parts: 3, crash_probability: 0.15, writes: 1}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

@@ -4,7 +4,7 @@ description: >
   lock goes to another, and then the first goes on as if nothing had happened. Nothing compares
   tokens here, so its write is accepted. Invalid with every seed.
 system: zookeeper
-workload: {name: lock, keys: 2, guard: false, freeze: 0.15}
+workload: {name: lock, keys: 2, fencing: false, pause_probability: 0.15}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

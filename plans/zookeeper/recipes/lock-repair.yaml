@@ -4,7 +4,7 @@ description: >
   three znodes are always written in the same order, so the first one says what the others are to
   be.
 system: zookeeper
-workload: {name: lock, keys: 2, parts: 3, die: 0.15, writes: 1, repair: true}
+workload: {name: lock, keys: 2, parts: 3, crash_probability: 0.15, writes: 1, repair: true}
 nemesis:
   - {fault: kill, targets: leader, interval: 6s}
 time_limit: 20s

@@ -20,7 +20,7 @@ PLANS: dict[str, dict[str, Any]] = {
     "register": {
         "system": "toy",
         "nodes": 2,
-        "workload": {"name": "register", "keys": 2, "spread": True},
+        "workload": {"name": "register", "keys": 2, "round_robin_reads": True},
     },
     "transactions": {"system": {"name": "raft", "bug": "txn-reads-first"}, "workload": "append"},
     "passing": {"system": "raft", "workload": "register"},

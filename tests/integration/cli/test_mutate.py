@@ -11,7 +11,7 @@ from weaklink.harness.cli.main import main
 
 PLAN = """\
 system: raft
-workload: {{name: load, read_share: {reads}}}
+workload: {{name: load, read_ratio: {reads}}}
 nemesis: [{{fault: kill, targets: {targets}, at: 2s, duration: 1s}}]
 thresholds: {{min_ok_ops: 0, reads_per_node: 0, min_ok_ops_during_faults: 0}}
 time_limit: 5s
@@ -39,7 +39,7 @@ def test_plan_that_does_not_look_is_told_what_helps(
 ) -> None:
     assert doubted(tmp_path, reads=0, targets="one") == EXIT_WRONG
     said = capsys.readouterr().out
-    assert "dropped  MISSED" in said and "write `read_share: 0.5` under `workload`: then 2" in said
+    assert "dropped  MISSED" in said and "write `read_ratio: 0.5` under `workload`: then 2" in said
     assert "its data   MISSED" in said and "{fault: kill, targets: all, interval: 4s}" in said
 
 

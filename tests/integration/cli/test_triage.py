@@ -53,7 +53,7 @@ nemesis:
 """,
     "bounded": """
 system: "shop:store"
-workload: {name: kv, keys: 3, spread: true, read_mode: bounded, bound: 500ms}
+workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound: 500ms}
 nemesis: [{fault: partition, targets: middle, at: 1s, duration: 3s}]
 """,
     "lossy": """

@@ -99,7 +99,7 @@ def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
         "thresholds": Thresholds(min_ok_ops_during_faults=0),
         "concurrency": 12,
     }
-    of = plan("etcd", Named("robustness", {}), CUT, KILL, time_limit=9 * SECOND, **fields)
+    of = plan("etcd", Named("etcd-robustness", {}), CUT, KILL, time_limit=9 * SECOND, **fields)
     came = observed(of, tmp_path)
     judged = came.results["etcd"]
     assert judged.verdict == verdict, judged.cause

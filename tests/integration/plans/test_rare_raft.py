@@ -46,7 +46,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         f"""
         system: {{name: raft, snapshot_every: 10}}
         nodes: 5
-        workload: {{name: register, keys: 1, spread: true}}
+        workload: {{name: register, keys: 1, round_robin_reads: true}}
         nemesis:
           - {{fault: kill, targets: n5, at: 200ms, duration: 1800ms}}
           - {{fault: membership, targets: [n1, n2], at: 800ms, duration: 9s}}
@@ -59,7 +59,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         0,
         """
         system: {name: raft, snapshot_every: 10}
-        workload: {name: kv, keys: 1, kinds: [counter], read_share: 0.1}
+        workload: {name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}
         nemesis:
           - {fault: kill, targets: all, at: 600ms, duration: 10ms}
         time_limit: 700ms
@@ -70,7 +70,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         4,
         """
         system: {name: raft, snapshot_every: 40}
-        workload: {name: kv, keys: 1, kinds: [counter], read_share: 0.1}
+        workload: {name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}
         nemesis:
           - {fault: kill, targets: n3, at: 1300ms, duration: 1s}
           - {fault: slow-disk, targets: n3, delay: 20ms, at: 2s, duration: 9s}
@@ -83,7 +83,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         0,
         """
         system: raft
-        workload: {name: kv, keys: 1, kinds: [counter], read_share: 0.1}
+        workload: {name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}
         nemesis:
           - {fault: partition, targets: leader, at: 900ms, duration: 1s}
           - {fault: kill, targets: all, at: 2300ms, duration: 10ms}
@@ -96,7 +96,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         f"""
         system: raft
         nodes: 4
-        workload: {{name: kv, keys: 1, kinds: [counter], read_share: 0.1}}
+        workload: {{name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}}
         nemesis:
           - {n1_leads(4)}
           - {{fault: membership, targets: n4, at: 800ms, duration: 200ms}}
@@ -112,7 +112,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         f"""
         system: {{name: raft, heartbeat: 200ms}}
         nodes: 4
-        workload: {{name: kv, keys: 1, kinds: [counter], read_share: 0.1}}
+        workload: {{name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}}
         nemesis:
           - {n1_leads(4)}
           - {{fault: partition, targets: {apart([2], [3, 4])}, at: 800ms, duration: 9s}}
@@ -134,7 +134,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         f"""
         system: raft
         nodes: 5
-        workload: {{name: kv, keys: 1, kinds: [counter], read_share: 0.1}}
+        workload: {{name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}}
         nemesis:
           - {n1_leads(5)}
           - {{fault: partition, targets: {apart([1, 2], [3, 4, 5])}, at: 900ms, duration: 1s}}
@@ -147,7 +147,7 @@ WITNESSES = {  # bug: a seed that shows it, and the plan
         0,
         """
         system: {name: raft, timeout: 8s}
-        workload: {name: kv, keys: 12, kinds: [register], read_share: 0.7, cas_share: 0}
+        workload: {name: kv, keys: 12, kinds: [register], read_ratio: 0.7, cas_ratio: 0}
         nemesis:
           - {fault: partition, targets: {n2: [n1], n3: [n1]}, at: 900ms, duration: 1s}
         time_limit: 2s

@@ -23,7 +23,7 @@ COMMON = {
 WITNESSES = {
     "fuzzy-snapshot": """
         system: {name: zookeeper, snapshot_every: 10, keep_log: true}
-        workload: {name: tree, read_share: 0.1}
+        workload: {name: tree, read_ratio: 0.1}
         nemesis: [{fault: kill, targets: follower, at: 650ms, duration: 20ms, every: 60ms}]
         concurrency: 12
         rate: 500
@@ -31,7 +31,7 @@ WITNESSES = {
     """,
     "children-survive-snapshot": """
         system: {name: zookeeper, snapshot_every: 10, keep_log: true}
-        workload: {name: tree, read_share: 0.2}
+        workload: {name: tree, read_ratio: 0.2}
         nemesis: [{fault: partition, targets: follower, at: 1500ms, duration: 1200ms}]
     """,
     "silent-between-terms": """
@@ -44,7 +44,7 @@ WITNESSES = {
     "expired-means-failed": """
         system: {name: zookeeper, session_timeout: 600ms, timeout: 3s}
         nodes: 5
-        workload: {name: tree, read_share: 0.2}
+        workload: {name: tree, read_ratio: 0.2}
         nemesis:
           - {fault: slow, targets: all, delay: 30ms, at: 800ms, duration: 500ms}
           - {fault: kill, targets: [n1, n2], at: 1200ms, duration: 1500ms}
@@ -53,7 +53,7 @@ WITNESSES = {
     """,
     "read-repeated-after-move": """
         system: {name: zookeeper, timeout: 2s, session_timeout: 900ms}
-        workload: {name: tree, pipeline: 6, spread: 0, syncs: 0}
+        workload: {name: tree, pipeline: 6, random_node_ratio: 0, syncs: 0}
         nemesis:
           - {fault: slow, targets: all, delay: 30ms, at: 800ms, duration: 500ms}
           - {fault: kill, targets: n1, at: 1200ms, duration: 1s}
@@ -71,7 +71,7 @@ WITNESSES = {
     """,
     "refusal-at-head": """
         system: {name: craq, managers: 1, ensemble: 0, ping: 50ms, lease: 100ms, detect: 100ms}
-        workload: {name: cas-register, keys: 20, read_share: 0}
+        workload: {name: cas-register, keys: 20, read_ratio: 0}
         nemesis: [{fault: partition, targets: [n1], at: 500ms, duration: 2s}]
         nodes: 5
         concurrency: 200
@@ -80,14 +80,14 @@ WITNESSES = {
     """,
     "cut-not-written": """
         system: {name: craq, managers: 1, ensemble: 0}
-        workload: {name: register, keys: 2, spread: true}
+        workload: {name: register, keys: 2, round_robin_reads: true}
         nemesis:
           - {fault: partition, targets: [n1], at: 500ms, duration: 1s}
           - {fault: kill, targets: n1, at: 2300ms, duration: 100ms}
     """,
     "joining-forgotten": """
         system: {name: craq, managers: 1, ensemble: 0, join: head}
-        workload: {name: register, keys: 2, spread: true}
+        workload: {name: register, keys: 2, round_robin_reads: true}
         nemesis:
           - {fault: kill, targets: n3, at: 300ms, duration: 1s}
           - {fault: slow, links: [[n1, n3]], delay: 100ms, at: 1s, duration: 2s}

@@ -65,7 +65,7 @@ def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
             "command": [sys.executable, str(Path.cwd() / "store.py"), "{client}", "{data}", *how],
             "client": {"text": {"read": read, "write": {**read, "send": "set {value}\n"}}},
         },
-        "workload": {"name": "register", "keys": 1, "read_share": 0.8},
+        "workload": {"name": "register", "keys": 1, "read_ratio": 0.8},
         "nemesis": [{"fault": "kill", "trigger": when, "duration": "50ms", "interval": "500ms"}],
         "driver": driver,
         "nodes": 1,

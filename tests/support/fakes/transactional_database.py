@@ -25,7 +25,7 @@ class Profile(Struct, frozen=True):
 
     processes: int = 5
     keys: int = 3
-    most_parts: int = 4
+    max_txn_length: int = 4
     append_share: float = 0.5
     lost: float = 0.1
     aborted: float = 0.1
@@ -203,7 +203,7 @@ class _World:
         self.ops.append(replace(op, index=len(self.ops), time=time))
 
     def begin(self, client: _Client) -> None:
-        parts = [self.part() for _ in range(self.rng.randint(1, self.profile.most_parts))]
+        parts = [self.part() for _ in range(self.rng.randint(1, self.profile.max_txn_length))]
         client.asked = invoke("txn", parts, process=client.process)
         aborts = self.rng.random() < self.profile.aborted
         client.steps = self.store.run(parts, aborts)

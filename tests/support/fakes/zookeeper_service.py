@@ -92,11 +92,11 @@ class Service:
     def __init__(
         self, seed: int, *, sessions: int = 3, pipeline: int = 2, bug: str | None = None,
         unknown: float = 0.02, closes: float = 0.01, moves: float = 0.02, paths: int = 4,
-        read_share: float = 0.5,
+        read_ratio: float = 0.5,
     ) -> None:  # fmt: skip
         self.rng = random.Random(seed)
         self.bug, self.unknown, self.closes, self.moves = bug, unknown, closes, moves
-        self.paths, self.read_share = paths, read_share
+        self.paths, self.read_ratio = paths, read_ratio
         self.ops: list[Op] = []
         self.time = 0
         self.log: list[dict[str, Any]] = []
@@ -234,7 +234,7 @@ class Service:
         if rng.random() < 0.1:
             f, key = rng.choice(("read", "write")), rng.randrange(2)
             return f, None if f == "read" else self.values, key
-        if rng.random() < self.read_share:
+        if rng.random() < self.read_ratio:
             f = rng.choice(("exists", "getData", "getChildren", "getData", "sync"))
             path = self._path()
             if f == "sync":

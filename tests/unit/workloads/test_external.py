@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.perfect_store import play
+from tests.support.options import build_workload
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import generator as gen
@@ -79,7 +80,7 @@ class Store:
 
 
 def judged(name: str, seed: int, errs: float = 0, **options: Any) -> Result:
-    load = PROGRAM[name](nodes=("n1",), rng=Random(seed), **options)
+    load = build_workload(PROGRAM[name], nodes=("n1",), rng=Random(seed), **options)
     load = load.for_system(frozenset(dir(Store)))
     store, clients = Store(errs, Random(seed)), {}
     store.is_bank = name == "bank"
@@ -126,7 +127,7 @@ def test_job_that_is_handed_out_twice_is_noted_or_forbidden() -> None:
     ops = [put, ok(put), take, ok(take, 1), take, ok(take, 1), take, ok(take, None)]
 
     def judged(**options: Any) -> Result:
-        load = PROGRAM["queue"](nodes=("n1",), rng=Random(0), **options)
+        load = build_workload(PROGRAM["queue"], nodes=("n1",), rng=Random(0), **options)
         return load.checkers["queue"].check(History(ops), Unlimited())
 
     allowed, forbidden = judged(), judged(duplicates=False)

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.perfect_store import play
+from tests.support.options import build_workload
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import generator as gen
@@ -64,7 +65,7 @@ class Store:
 
 
 def judged(name: str, seed: int, length: int, forgotten: float = 0) -> Result:
-    load = REGISTRY[name](nodes=("n1",), rng=Random(seed))
+    load = build_workload(REGISTRY[name], nodes=("n1",), rng=Random(seed))
     store, clients = Store(forgotten, Random(seed)), {}
 
     def answer(op: Op, rng: Random) -> Op:
@@ -124,7 +125,7 @@ def test_plan_finds_a_bug_planted_in_its_system(name: str, bug: str) -> None:
 
 
 def test_system_that_has_queues_is_asked_without_the_log_that_others_need() -> None:
-    load = REGISTRY["total-queue"](nodes=("n1",), rng=Random(0))
+    load = build_workload(REGISTRY["total-queue"], nodes=("n1",), rng=Random(0))
     own = load.for_system(frozenset({"enqueue", "dequeue", "drain", "read"}))
     assert (own.wrap, own.needs) == (None, {"enqueue", "dequeue", "drain"})
     assert load.for_system(frozenset({"txn", "enqueue"})) is load

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.perfect_store import invocations, play
+from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink import Kv, check
 from weaklink.harness import generator as gen
@@ -52,7 +53,7 @@ class Store:
 
 
 def made(seed: int = 1, **options: Any):
-    return REGISTRY["kv"](nodes=NODES, rng=Random(seed), **options)
+    return build_workload(REGISTRY["kv"], nodes=NODES, rng=Random(seed), **options)
 
 
 def ran(load, seconds: float = 5, **store: float) -> list[Op]:
@@ -82,7 +83,7 @@ def test_no_value_and_no_element_comes_twice():
 
 
 def test_hot_keys_get_their_share():
-    counts = Counter(op.key for op in invocations(ran(made(keys=20, hot_share=0.5, hot_keys=2))))
+    counts = Counter(op.key for op in invocations(ran(made(keys=20, hot_ratio=0.5, hot_keys=2))))
     assert 0.5 < (counts[1] + counts[2]) / counts.total() < 0.62
 
 
@@ -90,7 +91,7 @@ def test_needs_are_those_of_the_kinds():
     assert made().needs == {"read", "write", "cas", "append", "increment"}
     assert made(kinds=["list"]).needs == {"read", "append"}
     assert made(keys=1).needs == {"read", "write", "cas"}
-    assert made(kinds=["register"], cas_share=0).needs == {"read", "write"}
+    assert made(kinds=["register"], cas_ratio=0).needs == {"read", "write"}
 
 
 def test_history_of_a_store_that_never_fails_is_linearizable_also_with_lost_answers(
@@ -120,29 +121,28 @@ def test_final_reads_ask_every_key_through_every_node():
 
 
 def test_spread_reads_go_round_all_nodes():
-    done = [op for op in ran(made(spread=True)) if op.type == OK and op.f == "read"]
+    done = [op for op in ran(made(round_robin_reads=True)) if op.type == OK and op.f == "read"]
     assert {op.node for op in done} == set(NODES)
 
 
 @pytest.mark.parametrize(
-    ("options", "message"),
+    ("options", "path"),
     [
-        ({"kyes": 3}, "did you mean 'keys'"),
-        ({"kinds": []}, "kinds: expected some of register, list, counter"),
-        ({"kinds": ["lists"]}, "did you mean 'list'"),
-        ({"hot_share": 2}, "hot_share: expected a share from 0 to 1"),
-        ({"read_mode": "weak"}, "read_mode: expected one of strong, eventual, bounded"),
-        ({"read_mode": "bounded", "bound_versions": -1}, "bound_versions: expected a number"),
-        ({"read_mode": "bounded"}, "read_mode: bounded needs a `bound`, or `bound_versions`"),
-        ({"read_mode": "bounded", "bound": "soon"}, "bound: not a duration: 'soon'"),
-        ({"bound": "500ms"}, "bound: only with `read_mode: bounded`"),
-        ({"read_mode": "eventual", "bound_versions": 2}, "bound_versions: only with"),
-        ({"hot_keys": 10}, "hot_keys: expected a whole number from 1 to 9"),
+        ({"kyes": 3}, "kyes"),
+        ({"kinds": []}, "kinds"),
+        ({"kinds": ["lists"]}, "kinds.0"),
+        ({"hot_ratio": 2}, "hot_ratio"),
+        ({"read_mode": "weak"}, "read_mode"),
+        ({"read_mode": "bounded", "bound_versions": -1}, "bound_versions"),
+        ({"read_mode": "bounded"}, "read_mode"),
+        ({"read_mode": "bounded", "bound": "soon"}, "bound"),
+        ({"bound": "500ms"}, "bound"),
+        ({"read_mode": "eventual", "bound_versions": 2}, "bound_versions"),
+        ({"hot_keys": 10}, "hot_keys"),
     ],
 )
-def test_wrong_option_is_refused(options, message):
-    with pytest.raises(ValueError, match=message):
-        made(**options)
+def test_invalid_option_is_reported_at_its_path(options, path):
+    assert invalid_paths(made, **options) == [path]
 
 
 def test_read_mode_is_the_systems_and_says_how_far_behind_reads_may_be():

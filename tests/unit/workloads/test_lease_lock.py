@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.support.options import build_workload
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.state_machine import Complete, Effect, SetTimer
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
@@ -94,10 +95,10 @@ def test_release_of_a_lock_that_was_lost_fails_and_nothing_is_held() -> None:
     assert after.type == "fail"
 
 
-@pytest.mark.parametrize("options", [{"hold": "soon"}, {"keys": 0}, {"fenced": 1}, {"key": 1}])
+@pytest.mark.parametrize("options", [{"hold_time": "soon"}, {"keys": 0}, {"fenced": 1}, {"key": 1}])
 def test_wrong_option_is_said(options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=next(iter(options))):
-        REGISTRY["lease-lock"](nodes=("n1",), rng=Random(1), **options)
+        build_workload(REGISTRY["lease-lock"], nodes=("n1",), rng=Random(1), **options)
 
 
 def test_set_adds_each_element_once_and_reads_every_node_at_the_end() -> None:
@@ -105,7 +106,7 @@ def test_set_adds_each_element_once_and_reads_every_node_at_the_end() -> None:
     from weaklink.harness import generator as gen
     from weaklink.harness.base.durations import SECOND
 
-    load = REGISTRY["set"](nodes=("n1", "n2"), rng=Random(1), keys=2)
+    load = build_workload(REGISTRY["set"], nodes=("n1", "n2"), rng=Random(1), keys=2)
     ops = gen.clients(gen.time_limit(SECOND, load.generator))
     asked = invocations(play(ops, 3, takes=lambda rng: 10 * MS))
     added = [op.value for op in asked if op.f == "add"]

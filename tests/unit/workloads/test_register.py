@@ -10,6 +10,7 @@ import pytest
 from msgspec import UNSET
 
 from tests.support.fakes.perfect_store import invocations, play
+from tests.support.options import build_workload, invalid_paths
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.generator.interpreter import Interpreter
@@ -42,7 +43,7 @@ class Store:
 
 
 def made(name: str = "register", seed: int = 1, **options: Any):
-    return REGISTRY[name](nodes=NODES, rng=Random(seed), **options)
+    return build_workload(REGISTRY[name], nodes=NODES, rng=Random(seed), **options)
 
 
 def ran(load, seconds: float = 4, concurrency: int = 6, failing: float = 0.0) -> list[Op]:
@@ -69,12 +70,12 @@ def test_all_keys_are_used_evenly():
 
 @pytest.mark.parametrize("share", [0, 0.5, 0.9, 1])
 def test_read_share_is_kept(share):
-    counts = Counter(op.f for op in invocations(ran(made(read_share=share))))
+    counts = Counter(op.f for op in invocations(ran(made(read_ratio=share))))
     assert abs(counts["read"] / counts.total() - share) < 0.05
 
 
 def test_half_of_the_writes_of_a_cas_register_are_compare_and_sets():
-    counts = Counter(op.f for op in invocations(ran(made("cas-register", read_share=0.4))))
+    counts = Counter(op.f for op in invocations(ran(made("cas-register", read_ratio=0.4))))
     assert abs(counts["cas"] - counts["write"]) < 0.2 * counts["cas"]
 
 
@@ -132,7 +133,7 @@ def test_pinned_readers_read_through_their_node_only():
 
 
 def test_spread_reads_go_round_all_nodes():
-    history = invocations(ran(made(spread=True)))
+    history = invocations(ran(made(round_robin_reads=True)))
     counts = Counter(op.node for op in history if op.f == "read")
     assert set(counts) == set(NODES) and max(counts.values()) - min(counts.values()) <= 1
     assert all(op.node is UNSET for op in history if op.f == "write")
@@ -167,19 +168,18 @@ def test_same_seed_same_operations():
 
 @pytest.mark.parametrize("name", ["register", "cas-register"])
 @pytest.mark.parametrize(
-    ("options", "message"),
+    ("options", "path"),
     [
-        ({"kyes": 3}, "did you mean 'keys'"),
-        ({"keys": 0}, "keys: expected a whole number from 1 to 100000, got 0"),
-        ({"keys": "many"}, "keys: expected a whole number"),
-        ({"read_share": 2}, "read_share: expected a share from 0 to 1"),
-        ({"read_mode": "snyc"}, "read_mode: expected one of plain, sync"),
-        ({"spread": 1}, "spread: expected true or false"),
-        ({"readers": {"node": 3, "threads": 1}}, "expected a node or a role, got 3"),
-        ({"readers": {"node": "n1"}}, "readers: expected"),
-        ({"readers": {"node": "n1", "threads": 0}}, "readers.threads: expected"),
+        ({"kyes": 3}, "kyes"),
+        ({"keys": 0}, "keys"),
+        ({"keys": "many"}, "keys"),
+        ({"read_ratio": 2}, "read_ratio"),
+        ({"read_mode": "snyc"}, "read_mode"),
+        ({"round_robin_reads": 1}, "round_robin_reads"),
+        ({"readers": {"node": 3, "threads": 1}}, "readers.node"),
+        ({"readers": {"node": "n1"}}, "readers.threads"),
+        ({"readers": {"node": "n1", "threads": 0}}, "readers.threads"),
     ],
 )
-def test_wrong_option_is_refused(name, options, message):
-    with pytest.raises(ValueError, match=message):
-        made(name, **options)
+def test_invalid_option_is_reported_at_its_path(name, options, path):
+    assert invalid_paths(made, name, **options) == [path]

@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from tests.support.fakes.perfect_store import play
+from tests.support.options import build_workload
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.op import Op, ok
 from weaklink.workloads.set import ROUNDS, set_
@@ -20,7 +21,7 @@ def finals(behind: int) -> list[Op]:
         shown += op.node == "n2"
         return ok(op, [1] if op.node == "n2" and shown <= behind else [1, 2])
 
-    load: Any = set_(nodes=("n1", "n2", "n3"), rng=Random(1))
+    load: Any = build_workload(set_, nodes=("n1", "n2", "n3"), rng=Random(1))
     return [op for op in play(load.final, answer=answer) if op.type == "ok"]
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.perfect_store import play
+from tests.support.options import build_workload, invalid_paths
 from tests.support.paths import ROOT
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import generator as gen
@@ -56,7 +57,7 @@ class Replicas:
 
 @pytest.mark.parametrize(("lag", "verdict"), [(0, "valid"), (2, "invalid")])
 def test_writes_in_two_orders_are_seen(lag: int, verdict: str) -> None:
-    load = REGISTRY["long-fork"](nodes=("n1",), rng=Random(1))
+    load = build_workload(REGISTRY["long-fork"], nodes=("n1",), rng=Random(1))
     source = gen.time_limit(SECOND, gen.clients(load.generator))
     ops = play(source, 5, takes=lambda rng: rng.randrange(1, 20 * MS), answer=Replicas(lag))
     result = load.checkers["long-fork"].check(History(ops), Unlimited())
@@ -65,13 +66,16 @@ def test_writes_in_two_orders_are_seen(lag: int, verdict: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "options", "said"),
+    ("name", "options", "path"),
     [
-        ("bank", {"accounts": 1}, "accounts: a transfer needs two"),
-        ("bank", {"total": 1}, "unknown option 'total'"),
-        ("long-fork", {"group": 0}, "group: expected a whole number from 1"),
+        ("bank", {"accounts": 1}, "accounts"),
+        ("bank", {"total": 1}, "total"),
+        ("long-fork", {"group": 0}, "group"),
     ],
 )
-def test_wrong_options_are_refused(name: str, options: dict[str, Any], said: str) -> None:
-    with pytest.raises(ValueError, match=said):
-        REGISTRY[name](nodes=("n1",), rng=Random(1), **options)
+def test_invalid_option_is_reported_at_its_path(
+    name: str, options: dict[str, Any], path: str
+) -> None:
+    assert invalid_paths(
+        build_workload, REGISTRY[name], nodes=("n1",), rng=Random(1), **options
+    ) == [path]

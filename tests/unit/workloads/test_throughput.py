@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.perfect_store import invocations, play
+from tests.support.options import build_workload, invalid_paths
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import Op
@@ -17,7 +18,7 @@ from weaklink.workloads import REGISTRY
 
 def asked(seconds: float = 1, **options: Any) -> list[Op]:
     """What six threads ask of a store that takes 10 ms for everything."""
-    load = REGISTRY["load"](nodes=("n1",), rng=Random(1), **options)
+    load = build_workload(REGISTRY["load"], nodes=("n1",), rng=Random(1), **options)
     ops = gen.clients(gen.time_limit(round(seconds * SECOND), load.generator))
     return invocations(play(ops, 6, takes=lambda rng: 10 * MS))
 
@@ -43,22 +44,21 @@ def test_writes_come_at_their_rate_whatever_readers_do() -> None:
 
 
 def test_each_thread_may_do_both() -> None:
-    ops = asked(read_share=0.8)
+    ops = asked(read_ratio=0.8)
     assert 0.75 < sum(op.f == "read" for op in ops) / len(ops) < 0.85
     assert {op.process for op in ops if op.f == "write"} == set(range(6))
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "path"),
     [
-        ({"writers": -1}, "writers: expected"),
-        ({"writers": 2, "read_share": 0.5}, "writers: with a `read_share`"),
-        ({"writers": 2, "write_rate": "fast"}, "write_rate: expected"),
-        ({"write_rate": 5}, "write_rate: of what"),
-        ({"read_share": 2}, "read_share: expected"),
-        ({"kyes": 1}, "did you mean 'keys'"),
+        ({"writers": -1}, "writers"),
+        ({"writers": 2, "read_ratio": 0.5}, "writers"),
+        ({"writers": 2, "write_rate": "fast"}, "write_rate"),
+        ({"write_rate": 5}, "write_rate"),
+        ({"read_ratio": 2}, "read_ratio"),
+        ({"kyes": 1}, "kyes"),
     ],
 )
-def test_mistake_in_an_option_is_named(options: dict[str, Any], words: str) -> None:
-    with pytest.raises(ValueError, match=words):
-        asked(**options)
+def test_invalid_option_is_reported_at_its_path(options: dict[str, Any], path: str) -> None:
+    assert invalid_paths(asked, **options) == [path]

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.perfect_store import invocations, play
+from tests.support.options import build_workload, invalid_paths
 from weaklink import Transactions
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import generator as gen
@@ -46,7 +47,7 @@ class Store:
 
 
 def made(seed: int = 1, **options: Any):
-    return REGISTRY["append"](nodes=NODES, rng=Random(seed), **options)
+    return build_workload(REGISTRY["append"], nodes=NODES, rng=Random(seed), **options)
 
 
 def ran(load, torn: float = 0.0) -> list[Op]:
@@ -108,5 +109,5 @@ def test_weak_isolation_is_named_within_a_few_seeds(bug, plan, anomaly, stronges
 
 
 def test_wrong_option_is_refused():
-    with pytest.raises(ValueError, match="most_parts: expected a whole number from 1"):
-        made(most_parts=0)
+    errors = invalid_paths(made, max_txn_length=0, level="serialisible!", allow=["G1a", "x"])
+    assert errors == ["max_txn_length", "level", "allow.1"]

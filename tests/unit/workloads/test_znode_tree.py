@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from tests.support.fakes.perfect_store import invocations, play
 from tests.support.fakes.zookeeper_server import Answer, Request, Server
+from tests.support.options import build_workload, invalid_paths
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, fail, info, ok
@@ -40,7 +41,7 @@ class Service:
 
 
 def made(seed: int = 1, **options: Any):
-    return REGISTRY["tree"](nodes=NODES, rng=Random(seed), **options)
+    return build_workload(REGISTRY["tree"], nodes=NODES, rng=Random(seed), **options)
 
 
 def ran(load, seconds: float = 5, failing: float = 0.0) -> list[Op]:
@@ -95,7 +96,9 @@ def test_tree_stays_small():
 
 
 def test_shares_are_kept():
-    history = invocations(ran(made(read_share=0.8, multis=0.4, watches=0.5, spread=0.3, syncs=0)))
+    history = invocations(
+        ran(made(read_ratio=0.8, multis=0.4, watches=0.5, random_node_ratio=0.3, syncs=0))
+    )
     reads = [op for op in history if op.f in ("exists", "getData", "getChildren")]
     others = Counter(op.f for op in history if op.f in (*WRITES, "close"))
     assert abs(len(reads) / len(history) - 0.8) < 0.05
@@ -145,16 +148,15 @@ def test_same_seed_same_operations():
 
 
 @pytest.mark.parametrize(
-    ("options", "message"),
+    ("options", "path"),
     [
-        ({"pipelines": 3}, "did you mean 'pipeline'"),
-        ({"keys": 0}, "keys: expected a whole number from 1 to 1000, got 0"),
-        ({"watches": 2}, "watches: expected a share from 0 to 1"),
-        ({"spread": True}, "spread: expected a share"),
-        ({"pipeline": 0}, "pipeline: expected a whole number from 1 to 100, got 0"),
-        ({"multis": 0.7, "closes": 0.7}, "together at most 1"),
+        ({"pipelines": 3}, "pipelines"),
+        ({"keys": 0}, "keys"),
+        ({"watches": 2}, "watches"),
+        ({"random_node_ratio": True}, "random_node_ratio"),
+        ({"pipeline": 0}, "pipeline"),
+        ({"multis": 0.7, "closes": 0.7}, "multis"),
     ],
 )
-def test_wrong_option_is_refused(options, message):
-    with pytest.raises(ValueError, match=message):
-        made(**options)
+def test_invalid_option_is_reported_at_its_path(options, path):
+    assert invalid_paths(made, **options) == [path]

@@ -35,7 +35,7 @@ from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
-TINY = Profile(processes=3, keys=2, most_parts=3, lost=0.15)
+TINY = Profile(processes=3, keys=2, max_txn_length=3, lost=0.15)
 
 
 def judged(history: History) -> Result:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from tests.support.builders.transactions import t, txns
 from tests.support.fakes import transactional_database
+from tests.support.options import build_workload
 from tests.support.oracles.isolation_levels import Transaction, drawn, history, holds, transactions
 from tests.support.paths import DATA
 from tests.support.seeds import Seeds
@@ -101,7 +102,9 @@ def test_a_first_value_that_is_written_again_agrees_with_trying_every_order() ->
 
 
 def test_transactions_that_read_their_snapshot_only_are_still_judged() -> None:
-    judge = append(nodes=[], rng=Random(0), level="snapshot-isolation", allow="internal").checkers
+    judge = build_workload(
+        append, nodes=[], rng=Random(0), level="snapshot-isolation", allow="internal"
+    ).checkers
     blind = t(0, 1, 2, "ax1 rx ax2 rx"), t(1, 3, 4, "ax3 rx12")
     assert judge["transactions"].check(txns(*blind), Unlimited()).verdict == "valid"
     result = judge["transactions"].check(txns(*blind, t(2, 3, 4, "ax4 rx12")), Unlimited())

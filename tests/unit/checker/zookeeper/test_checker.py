@@ -94,7 +94,7 @@ def test_a_correct_history_is_never_accused(mode: str, seeds: Seeds) -> None:
             unknown=rng.choice((0, 0.01, 0.03, 0.05, 0.1)),
             closes=rng.choice((0, 0.01, 0.03, 0.08)),
             moves=rng.choice((0, 0.004, 0.01, 0.019, 0.05)), paths=rng.randint(1, 6),
-            read_share=rng.choice((0.1, 0.3, 0.5, 0.8)),
+            read_ratio=rng.choice((0.1, 0.3, 0.5, 0.8)),
         )  # fmt: skip
         result = judge(MODES[mode](service.run(rng.randint(20, 250))))
         assert result.verdict == Verdict.VALID, result.cause
@@ -110,7 +110,7 @@ def test_a_znode_that_came_may_have_gone_where_the_logs_end_before_the_session_m
     """So its watch had nothing to tell at the session's next server."""
     service = Service(
         11521, sessions=4, pipeline=1, unknown=0.05, closes=0.08, moves=0.004, paths=5,
-        read_share=0.3,
+        read_ratio=0.3,
     )  # fmt: skip
     assert judge(MODES["logs that end early"](service.run(168))).verdict == Verdict.VALID
 
@@ -325,7 +325,7 @@ def test_z1_the_greatest_zxid_that_was_acknowledged_counts_not_the_last() -> Non
 
 def test_z2_a_write_before_an_earlier_one_of_its_session() -> None:
     """Open at the same time, so that real time says nothing."""
-    history = Service(3, pipeline=4, read_share=0.1).run(400)
+    history = Service(3, pipeline=4, read_ratio=0.1).run(400)
     ops, partner = history.ops, history.partner
     pairs = [
         (i, j)

@@ -257,7 +257,7 @@ def test_linearizability_by_zxids_agrees_with_the_search(seeds: Seeds) -> None:
     for seed in seeds(50):
         rng = Random(seed)
         history = Service(
-            seed, sessions=rng.randint(1, 4), read_share=rng.choice((0.2, 0.5, 0.8))
+            seed, sessions=rng.randint(1, 4), read_ratio=rng.choice((0.2, 0.5, 0.8))
         ).run(rng.randint(4, 25))
         stale = first_stale(Witness(history))
         search = Linearizable(InOrder(), split=None).check(_as_entries(history), FREE)

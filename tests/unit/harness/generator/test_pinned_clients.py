@@ -59,7 +59,7 @@ def test_writes_go_out_while_others_wait_and_some_are_left_for_later() -> None:
 
 
 def test_a_workload_that_only_writes_leaves_readers_idle() -> None:
-    ops = asked(workload={"name": "register", "read_share": 0})
+    ops = asked(workload={"name": "register", "read_ratio": 0})
     assert len(ops) > 50 and not [op for op in ops if thread(op) in (2, 3)]
 
 

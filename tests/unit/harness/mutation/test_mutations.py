@@ -15,6 +15,7 @@ import yaml
 from msgspec.structs import replace
 
 from tests.support.fakes.perfect_store import play
+from tests.support.options import build_workload
 from tests.support.paths import ROOT
 from weaklink.checker.base.budget import Unlimited
 from weaklink.harness import generator as gen
@@ -128,7 +129,7 @@ def in_memory(name: str, options: dict[str, Any], lie: Any, seed: int) -> Iterat
     """The names of the checks that a lie breaks, told by a store in memory."""
     of_program = name.startswith("program ")
     make = PROGRAM[name.removeprefix("program ")] if of_program else REGISTRY[name]
-    load = make(nodes=("n1",), rng=Random(seed), **options)
+    load = build_workload(make, nodes=("n1",), rng=Random(seed), **options)
     if of_program:
         load = load.for_system(frozenset(dir(Store)))
     store, clients = Store(name), dict[Any, Believer]()
@@ -198,7 +199,7 @@ def test_lie_is_noticed_allowed_or_impossible_as_the_page_says(
 ) -> None:
     make = PROGRAM[name[8:]] if name.startswith("program") else REGISTRY[name]
     own = {key: value for key, value in options.items() if not key.startswith("system.")}
-    checks = make(nodes=("n1", "n2", "n3"), rng=Random(0), **own).checkers
+    checks = build_workload(make, nodes=("n1", "n2", "n3"), rng=Random(0), **own).checkers
     assert bool(why_legal(checks, options, lie)) is (said == "allowed")
     was_told = False
     for seed in range(SEEDS):
@@ -214,7 +215,7 @@ def test_lie_is_noticed_allowed_or_impossible_as_the_page_says(
 
 def test_page_has_every_workload_and_every_reason() -> None:
     named = {name for name, *_ in rows()}
-    named.add("robustness")  # which no simulated store can run, as the page says
+    named.add("etcd-robustness")  # which no simulated store can run, as the page says
     assert named >= {*REGISTRY, *(f"program {name}" for name in PROGRAM)}
     _, _, whys = PAGE.read_text().partition("## Why some lies are allowed")
     reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", whys, re.MULTILINE)

@@ -8,6 +8,8 @@ import yaml
 from weaklink.harness.base.errors import PlanDeprecationWarning
 from weaklink.harness.runner.build import load_plan
 
+MAELSTROM = "{name: maelstrom, bin: node}, driver: live"
+
 
 def assert_equivalent(base: str, old: str, new: str) -> None:
     with pytest.warns(PlanDeprecationWarning):
@@ -51,4 +53,28 @@ def test_run_fault_is_translated_to_exec() -> None:
         "system: redis, driver: live, nodes: 1, workload: register",
         "nemesis: {fault: run, command: [ls], limit: 5s}",
         "nemesis: {fault: exec, command: [ls], timeout: 5s}",
+    )
+
+
+@pytest.mark.parametrize(
+    ("system", "old", "new"),
+    [
+        ("craq", "kv, read_share: 0, cas_share: 1", "kv, read_ratio: 0, cas_ratio: 1"),
+        ("craq", "kv, hot_share: 1, spread: true", "kv, hot_ratio: 1, round_robin_reads: true"),
+        ("raft", "append, most_parts: 2", "append, max_txn_length: 2"),
+        ("raft", "bank, most: 9", "bank, max_transfer: 9"),
+        ("raft", "kafka, poll_share: 1", "kafka, poll_ratio: 1"),
+        ("zookeeper", "tree, spread: 0.5", "tree, random_node_ratio: 0.5"),
+        ("zookeeper", "queue, put_share: 1, patience: 1", "queue, put_ratio: 1, retry_timeout: 1"),
+        ("zookeeper", "lock, guard: off, die: 1", "lock, fencing: off, crash_probability: 1"),
+        ("zookeeper", "barrier, hold: 1, freeze: 1", "barrier, hold_time: 1, pause_probability: 1"),
+        ("zookeeper", "counter-herd, think: 0s", "counter-herd, think_time: 0s"),
+        ("etcd, driver: live", "robustness", "etcd-robustness"),
+        (MAELSTROM, "txn-rw-register, most_writes: 3", "txn-rw-register, max_writes_per_key: 3"),
+        (MAELSTROM, "echo, availability: '0.9'", "echo, availability: 0.9"),
+    ],
+)
+def test_old_workload_options_are_translated(system: str, old: str, new: str) -> None:
+    assert_equivalent(
+        f"system: {system}", f"workload: {{name: {old}}}", f"workload: {{name: {new}}}"
     )

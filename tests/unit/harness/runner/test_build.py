@@ -282,7 +282,7 @@ COUNTED = """
 from weaklink import for_plans
 from weaklink.checker.run.faults import Faults
 from weaklink.systems.toy import Toy
-from weaklink.workloads import REGISTRY
+from weaklink.workloads.register import RegisterOptions, register
 
 BUILT = []
 
@@ -294,7 +294,7 @@ def system(nodes):
 @for_plans
 def workload(nodes, rng):
     BUILT.append("workload")
-    return REGISTRY["register"](nodes=nodes, rng=rng)
+    return register(RegisterOptions(), nodes=nodes, rng=rng)
 
 @for_plans
 def checker():

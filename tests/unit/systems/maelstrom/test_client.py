@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
+from tests.support.options import build_workload
 from weaklink.harness.contracts.state_machine import Complete, Send
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.maelstrom.system import Maelstrom
@@ -15,7 +16,7 @@ from weaklink.workloads.maelstrom import MAELSTROM
 
 
 def client(workload: str) -> Any:
-    made = MAELSTROM[workload](nodes=("n0", "n1"), rng=Random(0))
+    made = build_workload(MAELSTROM[workload], nodes=("n0", "n1"), rng=Random(0))
     assert made.wrap is not None
     return made.wrap(Maelstrom(2, bin="x").client("c0", "n0", Random(0)), "c0", Random(0))
 

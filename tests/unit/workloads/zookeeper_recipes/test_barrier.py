@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.fakes.recipe_runner import losing, run
 from tests.support.fakes.zookeeper_server import World
+from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
@@ -21,7 +22,7 @@ from weaklink.workloads.zookeeper_recipes.barrier import OUT, Participant, Party
 
 
 def load(seed: int = 1, **options: Any) -> Workload:
-    return barrier(nodes=("n1",), rng=Random(seed), **{"size": 3, **options})
+    return build_workload(barrier, nodes=("n1",), rng=Random(seed), **{"size": 3, **options})
 
 
 def judged(made: Workload, history: History) -> dict[str, Any]:
@@ -127,7 +128,7 @@ def test_who_waits_too_long_for_the_others_ends():
 def test_barrier_is_valid_with_clients_that_die_or_stand_still(seeds: Seeds):
     seen = Counter()
     for seed in seeds(2):
-        made = load(seed, freeze=0.02, die=0.02)
+        made = load(seed, pause_probability=0.02, crash_probability=0.02)
         history, _ = run(made, seed=seed)
         found = judged(made, history)
         assert {result.verdict for result in found.values()} == {"valid"}, found
@@ -178,14 +179,15 @@ def test_planted_bugs_are_caught(name: str, checker: str):
 @pytest.mark.parametrize("name", ["barrier-watches-all", "barrier-sync-first"])
 def test_harmless_variants_are_not_accused(name: str, seeds: Seeds):
     for seed in seeds(1):
-        found = verdicts(planted(name, seed, freeze=0.02, die=0.02), seed=seed)
+        found = verdicts(
+            planted(name, seed, pause_probability=0.02, crash_probability=0.02), seed=seed
+        )
         assert set(found.values()) == {"valid"}, found
 
 
 @pytest.mark.parametrize(
-    ("options", "what"),
-    [({"size": 0}, "size: expected a whole number"), ({"n": 2}, "unknown option 'n'")],
+    ("options", "path"),
+    [({"size": 0}, "size"), ({"n": 2}, "n")],
 )
-def test_wrong_options_are_refused(options: dict[str, Any], what: str):
-    with pytest.raises(ValueError, match=what):
-        load(**options)
+def test_invalid_option_is_reported_at_its_path(options: dict[str, Any], path: str):
+    assert invalid_paths(load, **options) == [path]

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.fakes.recipe_runner import losing, run
 from tests.support.fakes.zookeeper_server import World
+from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
@@ -30,7 +31,7 @@ OF_DATA = {n: v for n, v in VARIANTS.items() if v.plans[0].removeprefix("recipes
 
 def load(kind: str, seed: int = 1, **options: Any) -> Workload:
     made = {**KINDS, "counter-herd": counter_herd}[kind]
-    return made(nodes=("n1",), rng=Random(seed), **options)
+    return build_workload(made, nodes=("n1",), rng=Random(seed), **options)
 
 
 def judged(made: Workload, **how: Any) -> Result:
@@ -256,23 +257,24 @@ def test_herd_in_step_needs_a_request_for_every_pair_of_clients(n: int) -> None:
 
 
 def test_herd_that_does_not_think_needs_no_more() -> None:
-    made = load("counter-herd", think="0s")
+    made = load("counter-herd", think_time="0s")
     history, _ = run(made, seconds=60, concurrency=20, rate=1e6, session=1000)
     result = made.checkers["retries"].check(history, Unlimited())
     assert result.verdict == "valid" and 40 <= result.data["requests"] <= most(20)
 
 
 @pytest.mark.parametrize(
-    ("kind", "options", "what"),
+    ("kind", "options", "path"),
     [
-        ("counter", {"kays": 1}, "unknown option 'kays'"),
-        ("counter", {"read_share": 2}, "read_share: expected a share"),
-        ("config", {"parts": 9}, "parts: expected a whole number from 1 to 8"),
-        ("config", {"watch": 1}, "watch: expected true or false"),
-        ("queue", {"put_share": -1}, "put_share: expected a share"),
-        ("counter-herd", {"hold": 1}, "unknown option 'hold'"),
+        ("counter", {"kays": 1}, "kays"),
+        ("counter", {"read_ratio": 2}, "read_ratio"),
+        ("config", {"parts": 9}, "parts"),
+        ("config", {"watch": 1}, "watch"),
+        ("queue", {"put_ratio": -1}, "put_ratio"),
+        ("counter-herd", {"hold_time": 1}, "hold_time"),
     ],
 )
-def test_wrong_options_are_refused(kind: str, options: dict[str, Any], what: str) -> None:
-    with pytest.raises(ValueError, match=what):
-        load(kind, **options)
+def test_invalid_option_is_reported_at_its_path(
+    kind: str, options: dict[str, Any], path: str
+) -> None:
+    assert invalid_paths(load, kind, **options) == [path]

@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.fakes.recipe_runner import losing, run
 from tests.support.fakes.zookeeper_server import World
+from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
@@ -20,7 +21,7 @@ from weaklink.workloads.zookeeper_recipes.election import STOPPED, Candidate, el
 
 
 def load(seed: int = 1, **options: Any) -> Workload:
-    return election(nodes=("n1",), rng=Random(seed), **options)
+    return build_workload(election, nodes=("n1",), rng=Random(seed), **options)
 
 
 def verdicts(made: Workload, **how: Any) -> dict[str, str]:
@@ -113,7 +114,7 @@ def test_who_does_not_lead_sends_nothing():
 
 def test_election_is_valid_with_leaders_that_die_or_stand_still(seeds: Seeds):
     for seed in seeds(2):
-        found = verdicts(load(seed, freeze=0.05, die=0.05), seed=seed)
+        found = verdicts(load(seed, pause_probability=0.05, crash_probability=0.05), seed=seed)
         assert set(found.values()) == {"valid"}, found
 
 
@@ -131,8 +132,8 @@ def planted(name: str, seed: int = 1, **options: Any) -> Workload:
 @pytest.mark.parametrize(
     ("name", "options"),
     [
-        ("leader-goes-on", {"freeze": 0.1}),
-        ("leader-does-not-stop", {"freeze": 0.1}),
+        ("leader-goes-on", {"pause_probability": 0.1}),
+        ("leader-does-not-stop", {"pause_probability": 0.1}),
         ("leader-by-name", {}),
     ],
 )
@@ -143,7 +144,9 @@ def test_planted_bugs_are_caught(name: str, options: dict[str, Any]):
 @pytest.mark.parametrize("name", ["leader-other-names", "leader-sync-first", "leader-no-guard"])
 def test_harmless_variants_are_not_accused(name: str, seeds: Seeds):
     for seed in seeds(1):
-        found = verdicts(planted(name, seed, freeze=0.05, die=0.02), seed=seed)
+        found = verdicts(
+            planted(name, seed, pause_probability=0.05, crash_probability=0.02), seed=seed
+        )
         assert set(found.values()) == {"valid"}, found
 
 
@@ -155,9 +158,8 @@ def test_bug_of_another_workload_is_refused():
 
 
 @pytest.mark.parametrize(
-    ("options", "what"),
-    [({"freeze": 2}, "freeze: expected a share"), ({"terms": 2}, "unknown option 'terms'")],
+    ("options", "path"),
+    [({"pause_probability": 2}, "pause_probability"), ({"terms": 2}, "terms")],
 )
-def test_wrong_options_are_refused(options: dict[str, Any], what: str):
-    with pytest.raises(ValueError, match=what):
-        load(**options)
+def test_invalid_option_is_reported_at_its_path(options: dict[str, Any], path: str):
+    assert invalid_paths(load, **options) == [path]

@@ -7,18 +7,20 @@ from random import Random
 import pytest
 
 from tests.support.fakes.recipe_runner import run
+from tests.support.options import build_workload, invalid_paths
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
 from weaklink.checker.zookeeper_recipes.herd import messages
 from weaklink.harness.base.durations import duration
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.summary import reasons
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.store.run_result import Judged
-from weaklink.workloads.zookeeper_recipes.lock import herd
+from weaklink.workloads.zookeeper_recipes.lock import HerdOptions, herd
 
 
 def counted(kind: str, n: int, **options: object) -> Result:
-    load = herd(nodes=("n1",), rng=Random(1), kind=kind, **options)
+    load = build_workload(herd, nodes=("n1",), rng=Random(1), kind=kind, **options)
     history, world = run(load, seconds=60, concurrency=n, rate=1e6, session=1000)
     result: Result = load.checkers["messages"].check(history, Unlimited())
     assert result.data["events"] == sum(world.server.events.values())
@@ -59,7 +61,9 @@ def test_figures_of_the_notes():
 
 
 def test_queue_in_which_all_watch_the_first_is_no_scalable_lock():
-    load = VARIANTS["watch-lowest"].make(herd(nodes=("n1",), rng=Random(1), kind="scalable"))
+    load = VARIANTS["watch-lowest"].make(
+        build_workload(herd, nodes=("n1",), rng=Random(1), kind="scalable")
+    )
     history, _ = run(load, seconds=60, concurrency=10, rate=1e6, session=1000)
     result = load.checkers["messages"].check(history, Unlimited())
     assert result.verdict == "invalid"
@@ -77,7 +81,7 @@ def test_exact_count_is_stated_with_its_formula_on_the_command_line():
 
 @pytest.mark.parametrize("kind", ["simple", "scalable"])
 def test_run_too_short_for_all_to_get_the_lock_ends_soon_and_is_unknown(kind: str):
-    load = herd(nodes=("n1",), rng=Random(1), kind=kind, hold="1s")
+    load = build_workload(herd, nodes=("n1",), rng=Random(1), kind=kind, hold_time="1s")
     history, _ = run(load, seconds=3, concurrency=10, rate=1e6, session=1000)
     result = load.checkers["messages"].check(history, Unlimited())
     assert result.verdict == "unknown"
@@ -86,7 +90,7 @@ def test_run_too_short_for_all_to_get_the_lock_ends_soon_and_is_unknown(kind: st
 
 
 def test_acquire_waits_as_long_as_the_plan_says():
-    load = herd(nodes=("n1",), rng=Random(1), hold="1s", patience="5s")
+    load = build_workload(herd, nodes=("n1",), rng=Random(1), hold_time="1s", retry_timeout="5s")
     history, _ = run(load, seconds=60, concurrency=10, rate=1e6, session=1000)
     busy = [op for op in history.ops if op.f == "acquire" and op.type == "fail"]
     assert busy
@@ -95,5 +99,4 @@ def test_acquire_waits_as_long_as_the_plan_says():
 
 
 def test_a_hold_too_short_for_an_exact_count_is_refused() -> None:
-    with pytest.raises(ValueError, match="hold: expected at least 50ms"):
-        herd(nodes=("n1",), rng=Random(1), hold="0s")
+    assert invalid_paths(convert_options, HerdOptions, {"hold_time": "49ms"}) == ["hold_time"]

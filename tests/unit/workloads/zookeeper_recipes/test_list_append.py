@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.recipe_runner import losing, run
+from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
@@ -22,7 +23,7 @@ OF_LISTS = {name: v for name, v in VARIANTS.items() if name.startswith("append-"
 
 
 def load(seed: int = 1, **options: Any) -> Workload:
-    return list_append(nodes=("n1",), rng=Random(seed), **options)
+    return build_workload(list_append, nodes=("n1",), rng=Random(seed), **options)
 
 
 def judged(made: Workload, **how: Any) -> Result:
@@ -63,19 +64,18 @@ def test_harmless_variant_is_not_accused(name: str, seeds: Seeds) -> None:
 
 
 def test_variant_of_another_workload_is_refused() -> None:
-    other = counter(nodes=("n1",), rng=Random(1))
+    other = build_workload(counter, nodes=("n1",), rng=Random(1))
     with pytest.raises(ValueError, match="goes with list-append, not 'counter'"):
         VARIANTS["append-part-by-part"].make(other)
 
 
 @pytest.mark.parametrize(
-    ("options", "why"),
+    ("options", "path"),
     [
-        ({"hold": 1}, "unknown option 'hold'"),
-        ({"keys": 0}, "keys: expected a whole number"),
-        ({"read_share": 2}, "read_share: expected a share"),
+        ({"hold_time": 1}, "hold_time"),
+        ({"keys": 0}, "keys"),
+        ({"read_ratio": 2}, "read_ratio"),
     ],
 )
-def test_mistakes_in_options_are_named(options: dict[str, Any], why: str) -> None:
-    with pytest.raises(ValueError, match=why):
-        load(**options)
+def test_invalid_option_is_reported_at_its_path(options: dict[str, Any], path: str) -> None:
+    assert invalid_paths(load, **options) == [path]

@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.fakes.recipe_runner import losing, run
 from tests.support.fakes.zookeeper_server import World
+from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.bugs.recipes import VARIANTS
 from weaklink.checker.base.budget import Unlimited
@@ -26,7 +27,7 @@ BOTH = pytest.mark.parametrize("kind", sorted(KINDS))
 
 
 def load(seed: int = 1, **options: Any) -> Workload:
-    return lock(nodes=("n1",), rng=Random(seed), **options)
+    return build_workload(lock, nodes=("n1",), rng=Random(seed), **options)
 
 
 def judged(made: Workload, history: History) -> dict[str, Result]:
@@ -279,7 +280,7 @@ def test_who_gives_up_waiting_leaves_nothing_though_its_delete_was_not_sent():
 def test_guarded_lock_is_valid(kind: str, seeds: Seeds):
     seen: set[str] = set()
     for seed in seeds(2):
-        found = verdicts(load(seed, kind=kind, freeze=0.1 * (seed % 2)), seed=seed)
+        found = verdicts(load(seed, kind=kind, pause_probability=0.1 * (seed % 2)), seed=seed)
         assert "invalid" not in found.values(), found
         seen |= set(found.values())
     assert seen == {"valid"}  # seldom too few got the lock to say
@@ -288,20 +289,23 @@ def test_guarded_lock_is_valid(kind: str, seeds: Seeds):
 @BOTH
 def test_lock_without_a_guard_is_invalid_where_holders_are_frozen(kind: str):
     for seed in (1, 2, 3):
-        found = verdicts(load(kind=kind, freeze=0.1, guard=False), seed=seed)
+        found = verdicts(load(kind=kind, pause_probability=0.1, fencing=False), seed=seed)
         assert found["lock"] == "invalid"
 
 
 @BOTH
 def test_lock_without_a_guard_is_valid_where_nobody_is_frozen(kind: str, seeds: Seeds):
     for seed in seeds(1):
-        assert verdicts(load(seed, kind=kind, guard=False), seed=seed)["lock"] == "valid"
+        assert verdicts(load(seed, kind=kind, fencing=False), seed=seed)["lock"] == "valid"
 
 
 @BOTH
 def test_half_done_work_is_seen_without_repair_and_not_with_it(kind: str):
-    assert verdicts(load(kind=kind, die=0.1, parts=3))["atomicity"] == "invalid"
-    assert verdicts(load(kind=kind, die=0.1, parts=3, repair=True))["atomicity"] == "valid"
+    assert verdicts(load(kind=kind, crash_probability=0.1, parts=3))["atomicity"] == "invalid"
+    assert (
+        verdicts(load(kind=kind, crash_probability=0.1, parts=3, repair=True))["atomicity"]
+        == "valid"
+    )
 
 
 @BOTH
@@ -316,7 +320,7 @@ def planted(name: str, seed: int = 1, **options: Any) -> Workload:
 
 
 def test_bug_no_fencing_token_is_caught():
-    assert verdicts(planted("no-fencing-token", freeze=0.1))["lock"] == "invalid"
+    assert verdicts(planted("no-fencing-token", pause_probability=0.1))["lock"] == "invalid"
 
 
 def test_bug_watch_lowest_is_caught_as_a_herd():
@@ -327,7 +331,7 @@ def test_bug_watch_lowest_is_caught_as_a_herd():
 def test_harmless_variants_are_not_accused(name: str, seeds: Seeds):
     seen: set[str] = set()
     for seed in seeds(1):
-        found = verdicts(planted(name, seed, freeze=0.05), seed=seed)
+        found = verdicts(planted(name, seed, pause_probability=0.05), seed=seed)
         assert "invalid" not in found.values(), found
         seen |= set(found.values())
     assert seen == {"valid"}
@@ -340,17 +344,16 @@ def test_final_operations_use_every_lock_once_more():
 
 
 @pytest.mark.parametrize(
-    ("options", "what"),
+    ("options", "path"),
     [
-        ({"kind": "quick"}, "kind: expected one of simple, scalable"),
-        ({"freeze": 2}, "freeze: expected a share"),
-        ({"frees": 0.1}, "unknown option 'frees'"),
-        ({"parts": 3, "freeze": 0.1}, "freeze: goes with one protected znode"),
+        ({"kind": "quick"}, "kind"),
+        ({"pause_probability": 2}, "pause_probability"),
+        ({"frees": 0.1}, "frees"),
+        ({"parts": 3, "pause_probability": 0.1}, "pause_probability"),
     ],
 )
-def test_wrong_options_are_refused(options: dict[str, Any], what: str):
-    with pytest.raises(ValueError, match=what):
-        load(**options)
+def test_invalid_option_is_reported_at_its_path(options: dict[str, Any], path: str):
+    assert invalid_paths(load, **options) == [path]
 
 
 def test_waiter_goes_on_when_the_lock_changed_hands_while_it_was_away() -> None:

@@ -1,0 +1,43 @@
+"""Every workload declares its options, including `service` and `bug`."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from tests.support.options import build_workload
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.options import options_type
+from weaklink.harness.runner.build import load_plan
+from weaklink.workloads import BUGS, OWN, REGISTRY
+
+FACTORIES = {
+    f"{system}/{name}": factory
+    for system, workloads in {"any": REGISTRY, **OWN}.items()
+    for name, factory in workloads.items()
+    if name != "operations" and (system == "any" or factory is not REGISTRY.get(name))
+}
+
+
+@pytest.mark.parametrize("name", FACTORIES)
+def test_workload_builds_with_its_default_options(name: str) -> None:
+    assert build_workload(FACTORIES[name], nodes=("n1",), rng=Random(0)).checkers
+
+
+def test_only_workloads_with_seeded_bugs_declare_the_bug_option() -> None:
+    declared = {name: options_type(factory) for name, factory in REGISTRY.items()}
+    assert {name for name, it in declared.items() if it and "bug" in it.__struct_fields__} == {
+        *BUGS
+    }
+
+
+def test_service_requires_a_system_with_services() -> None:
+    with pytest.raises(PlanError, match=r"workload\.service"):
+        load_plan({"system": "raft", "workload": {"name": "register", "service": "api"}})
+
+
+def test_bound_that_the_workload_and_the_system_spell_alike_is_no_conflict() -> None:
+    reads = {"read_mode": "bounded", "bound": "0.5s"}
+    plan = load_plan({"system": {"name": "craq", **reads}, "workload": {"name": "kv", **reads}})
+    assert plan.workload.options == reads
