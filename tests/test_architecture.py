@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import functools
 import re
 import tomllib
@@ -9,8 +10,10 @@ from pathlib import Path
 
 import grimp
 import networkx as nx
+import pytest
 
 from tests.support.paths import ROOT
+from tests.support.text_matching import find_matches_on_own_text
 
 PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
@@ -131,3 +134,46 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
     }
     assert linked == in_wheel
     assert set(in_wheel) <= set(build["only-include"])
+
+
+# Phrases from text that Weaklink does not write at run time, but that also occur in its source.
+EXTERNAL_PHRASES = {
+    ("bench/performance/checking/row.py", "no verdict"),  # A table in the documentation.
+    ("harness/report/attribution.py", "is in use"),  # A node's log.
+    ("harness/report/attribution.py", "no space left"),
+    ("systems/external/program.py", "unknown field"),  # An error from msgspec.
+}
+
+
+def test_no_code_matches_on_text_that_weaklink_writes() -> None:
+    paths = [*FILES, *(ROOT / "bench").rglob("*.py")]
+    sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
+    assert find_matches_on_own_text(sources) <= EXTERNAL_PHRASES
+
+
+@pytest.mark.parametrize(
+    "search",
+    [
+        '"peers were down" in cause',
+        'cause.partition("peers were down: ")',
+        'cause.startswith(("crashed", f"{count} peers were down"))',
+        'PATTERN = re.compile(r"\\d+ peers were down")',
+        'PHRASE = "peers were down"\nPHRASE not in cause',
+    ],
+)
+def test_matching_on_own_text_is_detected(search: str) -> None:
+    sources = {"reader.py": search, "writer.py": 'message = f"{count} peers were down: {error}"'}
+    assert find_matches_on_own_text(sources) == {("reader.py", "peers were down")}
+    assert not find_matches_on_own_text({"reader.py": search})
+
+
+def test_infrastructure_errors_and_bundled_invariants_have_their_own_codes() -> None:
+    calls = [
+        (f"{path.relative_to(ROOT)}:{node.lineno}", {keyword.arg for keyword in node.keywords})
+        for path in FILES
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Call)
+        and getattr(node.func, "id", "") in ("InfrastructureError", "InvariantViolated")
+    ]
+    assert calls
+    assert [location for location, keywords in calls if "code" not in keywords] == []

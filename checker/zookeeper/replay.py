@@ -214,7 +214,7 @@ class Comparison:
 
     def _outlived(self, difference: Difference) -> str | None:
         """A znode that the reply takes to be there, though it went with its session."""
-        if "no-node" in difference.text or "did not see" in difference.text:
+        if difference.is_about_absence:
             return None
         gone = (path for path in difference.paths if path not in self._replay.znodes)
         touched = self._replay.touched

@@ -27,12 +27,14 @@ BY_CHILDREN = ("pzxid", "cversion", "numChildren")
 
 class Difference(Struct, frozen=True):
     """What a reply said and the tree says, in words; the paths that it is about, and the zxids that
-    the reply named."""
+    the reply named. `is_about_absence` is true for a no-node error that was returned or required
+    wrongly, and for a child that was not listed."""
 
     text: str
     paths: Sequence[str]
     zxids: Sequence[int] = ()
     kind: str = ""
+    is_about_absence: bool = False
 
 
 def of_read(r: Request, path: str, tree: Tree) -> Iterator[Difference]:
@@ -44,7 +46,8 @@ def of_read(r: Request, path: str, tree: Tree) -> Iterator[Difference]:
     elif r.is_failed:
         if r.code in BY_TREE and (znode or r.code != "no-node"):
             was = "was" if znode else "was not"
-            yield Difference(f"was refused ({r.code}), when the znode {was} there", [path])
+            text = f"was refused ({r.code}), when the znode {was} there"
+            yield Difference(text, [path], is_about_absence=r.code == "no-node")
     elif r.f == "exists" and answer is None:
         if znode:
             yield Difference("saw no znode, when it was there", [path])
@@ -71,9 +74,15 @@ def of_update(r: Request, type_: str, value: Any, done: Applied) -> Iterator[Dif
     elif r.is_ok:
         at = f" (operation {done.failed})" if done.failed >= 0 else ""
         text = f"was acknowledged, when it had to be refused: {done.code}{at}"
-        yield Difference(text, paths_of(type_, value), _zxids(r.result))
+        is_about_absence = done.code == "no-node"
+        yield Difference(
+            text, paths_of(type_, value), _zxids(r.result), is_about_absence=is_about_absence
+        )
     elif r.code in BY_TREE and (how := _wrong_refusal(r, done)):
-        yield Difference(f"was refused {how}", paths_of(type_, value))
+        is_about_absence = (r.code == "no-node") != (done.code == "no-node")
+        yield Difference(
+            f"was refused {how}", paths_of(type_, value), is_about_absence=is_about_absence
+        )
 
 
 def answered_parts(type_: str, value: Any, answer: Any) -> Iterator[tuple[str, Any, Any]]:
@@ -132,7 +141,7 @@ def _of_children(path: str, seen: Any, names: list[str], stat: Any) -> Iterator[
         first, paths = differing[0], [path, *(child(path, name) for name in differing)]
         saw, was = ("saw", "was not") if first in seen else ("did not see", "was")
         text = f"{saw} child {first}, when that {was} there"
-        yield Difference(text, paths, _zxids(stat), CHILDREN)
+        yield Difference(text, paths, _zxids(stat), CHILDREN, is_about_absence=first not in seen)
 
 
 def _of_stat(path: str, told: Any, right: Mapping[str, Any]) -> Iterator[Difference]:

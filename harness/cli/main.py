@@ -700,6 +700,7 @@ def _run(arguments: Sequence[str] | None) -> int:
 
     from weaklink.harness.base.errors import UserError, WeaklinkError
 
+    wants_json = False
     try:
         _ask_for_surroundings()
         # Not `app(...)`, which turns Ctrl-C into a bare exit code and loses what was kept.
@@ -718,6 +719,7 @@ def _run(arguments: Sequence[str] | None) -> int:
             from weaklink.checker.base.budget import tell_compiling
             from weaklink.harness.cli.terminal import print_plan_warnings
 
+            wants_json = "--json" in words
             tell_compiling(_say_compiling)
             with print_plan_warnings():
                 code = command.invoke(context)
@@ -729,10 +731,11 @@ def _run(arguments: Sequence[str] | None) -> int:
         shown = io.StringIO()
         error.show(shown)
         return _say(shown.getvalue().rstrip("\n"), EXIT_USAGE)
-    except UserError as error:
-        return _say(str(error), EXIT_USAGE)
     except WeaklinkError as error:
-        return _say(str(error), EXIT_BROKEN)
+        exit_code = EXIT_USAGE if isinstance(error, UserError) else EXIT_BROKEN
+        if wants_json:
+            _print_json_error(error, exit_code)
+        return _say(str(error), exit_code)
     except (KeyboardInterrupt, typer.Abort) as error:
         return _say(_stopped(error), EXIT_STOPPED)
     except BrokenPipeError:  # `weaklink list | head`
@@ -743,7 +746,17 @@ def _run(arguments: Sequence[str] | None) -> int:
             sys.stdout = None  # it may be where there is no room
             where = f"{error.filename}: " if error.filename else ""
             return _say(f"{where}{error.strerror}", EXIT_BROKEN)
+        if wants_json:
+            _print_json_error(error, EXIT_BROKEN)
         return _say(_broke(error), EXIT_BROKEN)
+
+
+def _print_json_error(error: BaseException, exit_code: int) -> None:
+    from weaklink.harness.base.errors import PlanError, describe_exception
+    from weaklink.harness.cli.terminal import say_json
+
+    issues = {"issues": error.issues} if isinstance(error, PlanError) else {}
+    say_json({"error": describe_exception(error), **issues, "exit": exit_code})
 
 
 def _ask_for_surroundings() -> None:

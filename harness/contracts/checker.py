@@ -97,6 +97,10 @@ class Attempt(Struct, frozen=True):
     whole: bool = False
 
 
+# In `Anomaly.starts`: stands for every value that no operation mentions.
+OTHER_VALUE = "another value"
+
+
 class Anomaly(Struct, frozen=True):
     """Why one part of a history is not legal: what to draw and what to say.
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.checker import Anomaly, Fold
+from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, Fold
 from weaklink.harness.history.formatting import bare, clean, describe, listed, route, within
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import INFO, OK
@@ -17,7 +17,7 @@ from weaklink.harness.report.plots.swimlanes import end_of
 
 MOST = 20  # operations; of more, those that were called last
 MOST_STARTS = 6  # states that a core may begin in, which are named
-ANY = "another value"  # a start that stands for all that no operation mentions
+
 EARLY = "may already have taken effect"  # of an operation that overlaps the beginning of a core
 MOST_IN_TIME = 12  # edges of real time that are listed; the bars show them all
 LONGEST = 2_000  # bytes of a value in JSON
@@ -74,12 +74,12 @@ def _head(anomaly: Anomaly, count: int) -> str:
 def beginning(starts: Sequence[str]) -> str:
     """From where a core has no order, if that is not from the very beginning.
 
-    >>> beginning(["4", "another value"]), beginning(["[1]"]), beginning(["1", "2", "3", "4"])
+    >>> beginning(["4", OTHER_VALUE]), beginning(["[1]"]), beginning(["1", "2", "3", "4"])
     (', whatever there was before', ', beginning with [1]', ', beginning with 1, 2, 3 or 4')
     """
     if not starts:
         return ""
-    if ANY in starts or len(starts) > MOST_STARTS:
+    if OTHER_VALUE in starts or len(starts) > MOST_STARTS:
         return ", whatever there was before"
     return f", beginning with {listed(starts, 'or')}"
 

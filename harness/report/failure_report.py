@@ -6,7 +6,6 @@ language models, and brief.html, which is that Markdown as a page.
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -25,11 +24,12 @@ from weaklink.harness.analysis.fault_intervals import (
     intervals,
     taken_out,
 )
-from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.notes import RunNote
 from weaklink.harness.contracts.checker import Anomaly, Result, Verdict, quoted
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.nemesis import kind_of
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
@@ -66,7 +66,6 @@ SHRINKING = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
 OPERATIONS, FAULTS, ERRORS, NOTES = 12, 8, 6, 8  # at most, of each
 BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node before it
 WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
-_WHEN = re.compile(r"\b(?:at|from) (\d{1,7}(?:\.\d{1,9})? m?s)\b")
 
 
 class NodeState(Struct, frozen=True):
@@ -175,9 +174,10 @@ def write(
     anomaly = found[0] if found and wrong[check].verdict == Verdict.INVALID else None
     details = str(error) if error else (anomaly.sentence if anomaly else wrong[check].cause or "")
     quotes = wrong[check].quotes if wrong else ()
+    findings = wrong[check].findings if wrong else ()
     details = "\n".join([details, *quoted(quotes, details)])
     calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
-    time = quotes[0].time if quotes else _time_of(anomaly, calls, details, history)
+    time = quotes[0].time if quotes else _time_of(anomaly, calls, findings, history)
     faults, trail = intervals(history), load_trail(folder)
     before, done = [fault for fault in faults if fault.start <= time], events(history)
     facts = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
@@ -253,12 +253,15 @@ def _save(folder: Path, brief: Brief) -> None:
 
 
 def _time_of(
-    anomaly: Anomaly | None, calls: Mapping[int, Call], cause: str, history: History
+    anomaly: Anomaly | None,
+    calls: Mapping[int, Call],
+    findings: Sequence[Finding],
+    history: History,
 ) -> Nanos:
-    """When the failure showed: by its operation and by its words, or else at the end."""
-    first, _, stopped = cause[:LONG].partition("; the run was stopped")
-    said = _WHEN.search(stopped or first.partition("\n")[0])
-    times = [duration(said[1].replace(" ", "")) + MS // 2] if said else []  # it was rounded
+    """Return when the failure became visible, or the end of the history if that is not known."""
+    times = [
+        time for first in findings[:1] if isinstance(time := first.details.get("time_ns"), int)
+    ]
     if anomaly is not None and anomaly.at in calls:
         times += [calls[anomaly.at].end, anomaly.until or 0]
     return max(times, default=history.end)

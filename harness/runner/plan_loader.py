@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
@@ -131,7 +132,7 @@ def find(name: str) -> list[Path]:
                 return [plan_file]
             known.add(plan_file.stem)
     hint = f"; {nearest(path.stem, known)}" if known else ""
-    if len(known) > FEW and "did you mean" not in hint:
+    if len(known) > FEW and not get_close_matches(path.stem, known, n=1):
         hint = "; `weaklink list` names those there are"
     message = f"no such file{hint}"
     raise PlanError.at(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)

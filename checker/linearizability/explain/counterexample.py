@@ -11,7 +11,7 @@ from weaklink.checker.base.op_queries import grouped
 from weaklink.checker.linearizability.encode.operations import FOREVER, Task, classes, forget
 from weaklink.checker.linearizability.search.state_table import Table
 from weaklink.checker.models.base import OBSERVER, READS, Model
-from weaklink.harness.contracts.checker import Edge, Fold
+from weaklink.harness.contracts.checker import OTHER_VALUE, Edge, Fold
 from weaklink.harness.contracts.findings import Code
 
 MOST_NAMED = 20  # operations that an explanation lists
@@ -71,7 +71,7 @@ class Way(Struct, frozen=True):
 
 class _Other:
     def __repr__(self) -> str:
-        return "another value"
+        return OTHER_VALUE
 
 
 OTHER = _Other()  # stands for all values that no operation looks for

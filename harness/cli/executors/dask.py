@@ -276,7 +276,7 @@ class _Crew(WorkerPlugin):  # type: ignore[misc]
             else:
                 self._free.append((process, pipe))
                 return answer
-        return "is not wanted any more"
+        return InfrastructureError("the run was cancelled", code=ErrorCode.RUN_CLOSED)
 
     def _begin(self) -> Any:
         ours, theirs = Pipe()

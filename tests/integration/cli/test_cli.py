@@ -352,6 +352,22 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
     assert Path("results/latest").resolve() != log.parent.resolve()
 
 
+@pytest.mark.parametrize(
+    ("arguments", "code"),
+    [
+        (["run", "no-such-plan"], "invalid-plan"),
+        (["run", "toy", "--shard", "9/2"], "invalid-argument"),
+        (["check", "torn.jsonl", "--model", "register"], "invalid-history"),
+    ],
+)
+def test_json_output_has_the_code_of_an_error(
+    arguments: list[str], code: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path("torn.jsonl").write_text('{"process": 0, "type": "inv')
+    assert main([*arguments, "--json"]) == 254
+    assert json.loads(capsys.readouterr().out)["error"]["code"] == code
+
+
 def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
     capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:

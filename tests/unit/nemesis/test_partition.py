@@ -131,6 +131,14 @@ def test_grudge_map_is_taken_word_by_word():
     assert shape == "n1 hears no n2, n3 hears no n1 n2"
 
 
+def test_completion_lists_blocked_nodes_unless_there_are_two_sides():
+    one_way, two_sides = (
+        World(3, 0, ROLES, 1).do(Partition(), "start-partition", targets).blocked
+        for targets in ({"n1": ["n2"], "n3": ["n1", "n2"]}, ["n1"])
+    )
+    assert (one_way, two_sides) == ({"n1": ("n2",), "n3": ("n1", "n2")}, {})
+
+
 def test_clients_keep_their_links_unless_told():
     assert not any(CLIENTS in link for link in cut("one", 3)[1])
     _, links, shape = cut(["n2"], 3, clients=True)

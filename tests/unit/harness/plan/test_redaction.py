@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import PlanError, shortened
+from weaklink.harness.base.errors import ErrorInfo, PlanError, shortened
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.op import ASSERTION, NEMESIS, WATCH, Op, seen
 from weaklink.harness.plan.parser import read_plan
@@ -168,3 +168,9 @@ def test_no_file_is_changed_outside_the_run() -> None:
     Path("hard").hardlink_to("theirs")
     secrets.hide_in([Path("soft"), Path("hard")])
     assert (Path("theirs").read_text(), Path("hard").read_text()) == (TOKEN, "${X}")
+
+
+def test_redaction_keeps_the_code_and_field_names_of_an_error() -> None:
+    secrets = secrets_of("{command: [app, '${A}', '${B}']}", A="node-crashed", B="log_tail")
+    error = ErrorInfo("node-crashed", "node-crashed", {"log_tail": "log_tail"})
+    assert secrets.hidden(error) == ErrorInfo("node-crashed", "${A}", {"log_tail": "${B}"})

@@ -91,16 +91,16 @@ def test_operations_are_in_order_each_with_the_roles_and_faults_of_its_moment(
     assert "n1: leader, term 1, cut off" in (tmp_path / "brief.md").read_text()
 
 
-def test_logs_are_those_around_the_time_that_the_cause_names(
-    tmp_path: Path, builder: Builder
-) -> None:
+def test_logs_are_those_around_the_time_of_the_finding(tmp_path: Path, builder: Builder) -> None:
     builder.op(1, "read", None, 59 * SECOND, 60 * SECOND)
     for node, step in (("n1", 0.01), ("n2", 10)):
         (tmp_path / node).mkdir()
         lines = (f"{i * step:14.6f} line {i}\n" for i in range(int(60 / step)))
         (tmp_path / node / "node.log").write_text("".join(lines))
     told = written(
-        tmp_path, {"node-crashes": Result(Verdict.INVALID, "n2 ended at 21.5 s")}, builder.history()
+        tmp_path,
+        {"node-crashes": invalid(ErrorCode.NODE_CRASHED, time_ns=21_500 * MS)},
+        builder.history(),
     )
     assert {line.text for line in told.logs if line.node == "n2"} >= {"line 2"}
     chatter = [line.time for line in told.logs if line.node == "n1"]
@@ -121,8 +121,8 @@ def test_a_node_whose_restart_broke_the_run_is_neither_down_nor_paused(
     builder.fault("pause", MS, {"fault": "pause", "state": "installed", "targets": ["n2"]})
     builder.fault("kill", SECOND, KILLED)
     builder._line(2 * SECOND, Op(-1, 2 * SECOND, NEMESIS, "info", "start", {"package": "kill"}))
-    cause = "n2 forgot; the run was stopped there, at 2.000 s"
-    told = written(tmp_path, {"invariants": Result(Verdict.INVALID, cause)}, builder.history())
+    result = invalid("raft-vote-forgotten", time_ns=2 * SECOND)
+    told = written(tmp_path, {"invariants": result}, builder.history())
     assert told.moment and told.moment.nodes == (NodeState("n2", "", None, ()),)
     assert [(fault.end, fault.proof) for fault in told.faults[1:]] == [(2 * SECOND, "killed 1")]
 

@@ -22,7 +22,7 @@ RESTART = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
 FORGETS = {
     "system": {"name": "raft", "bug": "vote-not-persisted"},
     "nemesis": [RESTART],
-    "options": {"check_every": 1},
+    "driver_options": {"check_every": 1},
 }
 
 
