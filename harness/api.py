@@ -16,7 +16,7 @@ from weaklink.harness.base.durations import moment
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_fixed
 from weaklink.harness.drivers.process_sim.api import Scene
-from weaklink.harness.drivers.process_sim.host import EPOCH
+from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_plan, simulates_own_code, system_of
@@ -48,7 +48,7 @@ def world(seed: int = 1, *, date: str | datetime | None = None, depth: int = 0) 
     is ended, and an exception says how far each had come. Its clocks begin at `date`, such as
     "2030-01-31 23:59:50"; raises ValueError where that is none. With a `depth` from 1 to 3, threads
     and messages are held now and then, so that races show."""
-    return Scene(seed, _this_program(), moment(date) if date else EPOCH, depth)
+    return Scene(seed, _this_program(), moment(date) if date else DEFAULT_START_TIME, depth)
 
 
 def carried_out(

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
-from typing import Any, Protocol
+from typing import Annotated, Any, Protocol, TypeVar
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.notes import RunNote
+from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Nemesis, View
 from weaklink.harness.contracts.properties import Promise
@@ -88,6 +89,8 @@ def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
     )
 
 
+OptionsT = TypeVar("OptionsT", bound=Options)
+ClockDrift = Annotated[float, Meta(ge=0, lt=1)]
 ClientWrapper = Callable[[ClientCore, NodeId, Random], ClientCore]
 ClientFactory = Callable[[NodeId, NodeId, Random], ClientCore]
 
@@ -142,6 +145,10 @@ class Setup(Struct, frozen=True):
         """Return this setup as changed by `hook`, or unchanged for None."""
         return replace(hook.wrap(self), hook=hook) if hook else self
 
+    def driver_options(self, cls: type[OptionsT]) -> OptionsT:
+        """Convert one driver's options. Raises OptionErrors."""
+        return select_options(cls, self.options)
+
     def create_client(self, name: NodeId, home: NodeId, rng: Random) -> ClientCore:
         """Create a workload client: the system's client, inside `wrap_client` if that is set."""
         client = self.system.client(name, home, rng)
@@ -195,3 +202,16 @@ def select_driver(mode: DriverMode, system: System | None) -> DriverKind:
     """
     default = DriverKind(mode)
     return system.drivers.get(mode, default) if system else default
+
+
+def select_options(cls: type[OptionsT], options: Mapping[str, Any]) -> OptionsT:
+    """Convert the keys that one driver declares, and ignore those of the other drivers.
+
+    Raises:
+        OptionErrors: If a value is invalid. The paths are relative to the plan.
+    """
+    own = {key: value for key, value in options.items() if key in cls.__struct_fields__}
+    try:
+        return convert_options(cls, own)
+    except OptionErrors as errors:
+        raise errors.under("driver_options") from None

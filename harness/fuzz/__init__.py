@@ -80,7 +80,8 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
         plan = changed(plan, plans, rng, watches=way == ISOLATED)
     if driver.capabilities.controls_schedule and rng.random() < SEARCHED:
         plan = replace(
-            plan, driver_options={"depth": rng.choice((1, 2, 2, 2, 3)), **plan.driver_options}
+            plan,
+            driver_options={"schedule_depth": rng.choice((1, 2, 2, 2, 3)), **plan.driver_options},
         )
     if driver is DriverKind.SIM:
         plan = replace(plan, driver_options={**STEADY, **plan.driver_options})

@@ -156,13 +156,13 @@ def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     drawn: dict[str, Any] = {}
     if not is_own(plan.system.name):
         allowed = float(settings.get("drift", 0))  # between two clocks
-        drawn = {"drift": floor(1000 * allowed / (2 + allowed)) / 1000, "skew": skew}
+        drawn = {"clock_drift": floor(1000 * allowed / (2 + allowed)) / 1000, "clock_skew": skew}
     drawn["check_every"] = 20
     shortest = min([SECOND, *boundary_values.own_times(plan, settings)]) / US
     # In that time, a disk has to get through the requests of all clients.
     for name, most in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
         drawn[name] = serialize_duration(round(between(rng, 50, min(most, 10_000))) * US)
-    chosen = {n: it for n, it in drawn.items() if (n == "skew" or rng.random() < 0.5) and it}
+    chosen = {n: it for n, it in drawn.items() if (n == "clock_skew" or rng.random() < 0.5) and it}
     return replace(plan, driver_options={**plan.driver_options, **chosen})
 
 

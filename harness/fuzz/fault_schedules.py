@@ -12,7 +12,7 @@ from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import REPLACE, TRIGGER_NODE, history_name
 from weaklink.harness.contracts.system import System, everyone
-from weaklink.harness.drivers.sim.options import Options
+from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.faults.triggers import SCHEDULE_KEYS, moments_of, rare_moments
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
@@ -188,7 +188,7 @@ class Faults:
     def _at_a_moment(self, lasts: float) -> dict[str, Any]:
         rng, built = self._rng, self._built
         sync = duration(
-            self._plan.driver_options.get("fsync", serialize_duration(Options().fsync))
+            self._plan.driver_options.get("fsync", serialize_duration(SimOptions().fsync))
         )  # of one write
         after = rng.choice(
             (0, round(sync * rng.uniform(1, 2)) // US * US, round(between(rng, 1, 300)) * MS)

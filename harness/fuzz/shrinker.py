@@ -199,13 +199,13 @@ def with_fewer_choices(
 ) -> Plan:
     """The plan of simulated programs with a list of the choices that it takes, of those that its
     run has `made`: all others are ordinary. The plan itself, where too many are left."""
-    options = {name: it for name, it in plan.driver_options.items() if name != "depth"}
+    options = {name: it for name, it in plan.driver_options.items() if name != "schedule_depth"}
     left = dict(made)
 
     def leave_out(names: Collection[str]) -> bool:
         nonlocal left
         rest = {name: number for name, number in left.items() if name not in names}
-        if is_time() and shows(replace(plan, driver_options={**options, "choices": rest})):
+        if is_time() and shows(replace(plan, driver_options={**options, "schedule_choices": rest})):
             left = rest
         return left is rest
 
@@ -221,7 +221,9 @@ def with_fewer_choices(
                 leave_out(part)
         size = min(size, len(left))
     return (
-        replace(plan, driver_options={**options, "choices": left}) if len(left) <= CHOICES else plan
+        replace(plan, driver_options={**options, "schedule_choices": left})
+        if len(left) <= CHOICES
+        else plan
     )
 
 
@@ -237,7 +239,7 @@ def removed(plan: Plan, small: Plan) -> tuple[str, ...]:
     for what, (before, after) in sizes.items():
         if isinstance(before, int) and isinstance(after, int) and after < before:
             gone.append(f"{before - after} of {before} {what}")
-    options = {*plan.driver_options} - {*small.driver_options, "depth"}
+    options = {*plan.driver_options} - {*small.driver_options, "schedule_depth"}
     options |= {*plan.workload.options} - {*small.workload.options}
     options |= {*plan.overrides} - {*small.overrides}
     return (*gone, *(f"the option {name}" for name in sorted(options)))
@@ -452,7 +454,7 @@ def _plain(plan: Plan) -> Iterable[Plan]:
                 for op in plan.ops
             )
             yield replace(plan, concurrency=clients, ops=ops)
-    for name in sorted(plan.driver_options.keys() - {"choices", "invariants", *STEADY}):
+    for name in sorted(plan.driver_options.keys() - {"schedule_choices", "invariants", *STEADY}):
         yield replace(plan, driver_options=_without(plan.driver_options, name))
     for name in varied:
         yield replace(plan, workload=Named(load.name, _without(load.options, name)))

@@ -69,7 +69,21 @@ _TOP_LEVEL: tuple[RenameRule, ...] = (
 
 # Options of drivers.
 _DRIVERS: tuple[RenameRule, ...] = (
-    RemovedOption(Scope.PLAN, "driver_options.disk", "use `own`, the FUSE backend", value="lazyfs"),
+    RenamedKey(Scope.PLAN, "driver_options.depth", "schedule_depth"),
+    RenamedKey(Scope.PLAN, "driver_options.choices", "schedule_choices"),
+    RenamedKey(Scope.PLAN, "driver_options.date", "start_time"),
+    RenamedKey(Scope.PLAN, "driver_options.settle", "cooldown"),
+    RenamedKey(Scope.PLAN, "driver_options.drift", "clock_drift"),
+    RenamedKey(Scope.PLAN, "driver_options.skew", "clock_skew"),
+    RenamedKey(Scope.PLAN, "driver_options.fabric", "network_backend"),
+    RenamedKey(Scope.PLAN, "driver_options.disk", "disk_backend"),
+    RenamedValue(Scope.PLAN, "driver_options.disk_backend", "own", "fuse"),
+    RemovedOption(
+        Scope.PLAN,
+        "driver_options.disk_backend",
+        "use `fuse`, which injects the same faults",
+        value="lazyfs",
+    ),
 )
 
 

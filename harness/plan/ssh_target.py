@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.options import Options
 
 _FORM = re.compile(r"ssh://(?:([^@/:\s]+)@)?([A-Za-z0-9](?:[A-Za-z0-9._-]*))(?::(\d{1,5}))?/?")
 _PASSWORD = re.compile(r"""([^\s/:,=\["']+):(?!//)[^\s,]*@""")
@@ -63,22 +62,17 @@ def hidden(text: str) -> str:
     return _PASSWORD.sub(r"\1:***@", text)
 
 
-class Access(Struct, frozen=True):
-    """How to log in, as a plan's options say it: with the key `identity`, or those that ssh would
-    offer; hosts are known by the file `known_hosts`, or ssh's own, and others are believed only
-    with `accept_unknown_hosts`; nodes run under `python`, or what fits there."""
+class SshOptions(Options):
+    """How to log in to remote hosts.
+
+    Attributes:
+        identity: The SSH private key file. By default, the keys that `ssh` would offer are used.
+        known_hosts: The file of known SSH host keys. By default, that of `ssh` is used.
+        accept_unknown_hosts: Whether to trust an SSH host whose key is not known.
+        python: The Python interpreter on remote hosts. By default, a suitable one is searched for.
+    """
 
     identity: str = ""
     known_hosts: str = ""
     accept_unknown_hosts: bool = False
     python: str = ""
-
-    @classmethod
-    def of(cls, words: Mapping[str, Any]) -> Access:
-        """The Access in a plan's `options`; other words in there are ignored. Raises UserError."""
-        values = {name: words[name] for name in cls.__struct_fields__ if name in words}
-        for name, value in values.items():
-            expected, kind = ("true or false", bool) if name.startswith("acc") else ("text", str)
-            if not isinstance(value, kind):
-                raise UserError(f"driver_options.{name}: expected {expected}, got {value!r}")
-        return cls(**values)

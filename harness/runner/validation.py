@@ -11,7 +11,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 
 from weaklink.harness.base.durations import serialize_duration
-from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import format_path
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import select_driver
@@ -239,16 +240,11 @@ def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
 
 def of_driver(plan: Plan, system: System | None) -> Mistakes:
     """Mistakes in the driver, its hosts, costs and options."""
+    from weaklink.harness.runner.driver_options import check_driver_options
+
     driver = select_driver(plan.driver, system).capabilities
     if plan.hosts != "local" and not driver.supports_hosts:
         yield "hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)"
-    is_ours = system is not None and not isinstance(system, ExternalSystem)
-    if plan.driver_options.get("fabric") == "nft" and plan.hosts == "local" and is_ours:
-        what = "on one address a packet filter cannot tell nodes apart: `hosts: namespaces`"
-        yield "driver_options.fabric", what
-    for name in ("depth", "choices"):
-        if name in plan.driver_options and is_ours:
-            yield f"driver_options.{name}", "only simulated programs have such a schedule"
     if plan.service_times and not driver.supports_service_times:
         yield "service_times", "only the simulator of state machines supports service times"
     elif system:
@@ -260,21 +256,18 @@ def of_driver(plan: Plan, system: System | None) -> Mistakes:
         yield "system", what
     if isinstance(system, StdioSystem):
         yield from _of_speaking(plan, system)
-    yield from _of_options(plan)
+    yield from ((format_path(e.path), e.message) for e in check_driver_options(plan, system))
 
 
 def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
     """What nobody can do with a program of others'."""
-    name, disk = database.name, plan.driver_options.get("disk")
+    name, disk = database.name, plan.driver_options.get("disk_backend")
     if select_driver(plan.driver, database) is DriverKind.PROCESS_SIM:
         parts = [database.service_of(node) for node in everyone(database)]
         unable = (p.name for p in parts if p.capabilities.simulation is SimulationSupport.NONE)
         if other := next(unable, ""):
             able_to = "as programs in Python and a single PostgreSQL, Redis or Valkey can"
             yield "driver", f"{other!r} cannot be simulated, {able_to}: `driver: live`"
-    if plan.driver_options.get("fabric") == "proxy" and not database.capabilities.supports_relays:
-        what = f"{name!r} knows nothing of proxies: `fabric: nft`, or leave it out"
-        yield "driver_options.fabric", what
     for field, fault, kind in _known_faults(plan):
         if kind == "clock" and (why := database.capabilities.clock_faults_unsupported_reason):
             yield field, f"the clock of {name!r} cannot be moved: {why}"
@@ -282,10 +275,7 @@ def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
             what = f"nobody but {name!r} knows its records, and how a node comes back without them"
             yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
         if fault.name in ("slow-disk", "fill-disk") and disk == "syscalls":
-            yield (
-                field,
-                f"{disk} knows no {fault.name}: `driver_options: {{disk: own}}`, or leave it out",
-            )
+            yield field, f"the {disk} backend cannot inject {fault.name}: use `disk_backend: fuse`"
 
 
 def _of_speaking(plan: Plan, system: System) -> Mistakes:
@@ -311,25 +301,6 @@ def _known_faults(plan: Plan) -> Iterator[tuple[str, Named, str]]:
     for place, fault in enumerate(plan.nemesis):
         if fault.name in REGISTRY or is_own(fault.name):
             yield f"nemesis.{place}", fault, fault_kind(fault.name)
-
-
-def _of_options(plan: Plan) -> Mistakes:
-    """Words in `options` that neither driver knows, and values that its own does not take."""
-    from weaklink.harness.drivers.live.options import WORDS, Options as Live
-    from weaklink.harness.drivers.sim.options import Options as Sim
-
-    known = {*WORDS, *Sim.__struct_fields__}
-    for name in plan.driver_options:
-        if name not in known:
-            yield f"driver_options.{name}", f"unknown option {name!r}: {nearest(name, known)}"
-    try:
-        if plan.driver.deterministic:
-            Sim.of(plan.driver_options)
-        else:
-            Live.of(plan.driver_options, plan.nodes + 1)  # with a manager, so that every port fits
-    except UserError as error:
-        field, _, what = str(error).partition(": ")
-        yield field, what
 
 
 def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mistakes:

@@ -11,4 +11,4 @@ nemesis:
 time_limit: 24s
 concurrency: 20
 rate: 300
-driver_options: {drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1
+driver_options: {clock_drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1

@@ -15,4 +15,4 @@ time_limit: 24s
 concurrency: 12
 rate: 150
 thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
-driver_options: {drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1
+driver_options: {clock_drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1

@@ -243,7 +243,7 @@ class RabbitClient:
         from aio_pika.exceptions import CONNECTION_EXCEPTIONS
 
         try:
-            queue = await self.options.queue(f"q{op.key}")
+            queue = await self._queue(f"q{op.key}")
         except CONNECTION_EXCEPTIONS as error:
             return fail(op, ["unavailable", error_text(error)])
         try:

@@ -17,4 +17,4 @@ service_times:                    # ten times those of craq-mixed.yaml, so that 
   request/write: 1614us   # calibrated (figure 5)
   update: 1614us          # taken to be that of the head
   ack: 200us              # a guess
-driver_options: {latency: 200us, jitter: 0, fsync: 0, warmup: 1s, settle: 50ms, check_every: 100000}
+driver_options: {latency: 200us, jitter: 0, fsync: 0, warmup: 1s, cooldown: 50ms, check_every: 100000}

@@ -14,4 +14,4 @@ service_times:                    # those of craq-mixed.yaml
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess
 # The latency, 220 us in the mean, is calibrated: with it a clean read takes 0.49 ms.
-driver_options: {latency: 210us, jitter: 20us, fsync: 0, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 210us, jitter: 20us, fsync: 0, cooldown: 50ms, check_every: 1000000}

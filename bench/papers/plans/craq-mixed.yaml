@@ -14,4 +14,4 @@ service_times:
   request/write: 161.4us  # calibrated: with the ack 1 / 5,514 writes a second of the head (figure 5)
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess; only its sum with the above is known
-driver_options: {latency: 200us, jitter: 0, fsync: 0, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 200us, jitter: 0, fsync: 0, cooldown: 50ms, check_every: 1000000}

@@ -14,4 +14,4 @@ service_times:
   ack: 20us               # a guess; only its sum with the above is known
   query: 9.25us           # calibrated: 0.19 of a read (figure 8)
   version: 26us           # calibrated (figure 8)
-driver_options: {latency: 200us, jitter: 0, fsync: 0, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 200us, jitter: 0, fsync: 0, cooldown: 50ms, check_every: 1000000}

@@ -16,4 +16,4 @@ service_times:                      # four times those of zookeeper-throughput.y
   forward/setdata: 106.8us
   append: 31.2us
   send: {append: 31.2us}
-driver_options: {latency: 100us, jitter: 20us, fsync: 0, warmup: 2s, settle: 50ms, check_every: 100000}
+driver_options: {latency: 100us, jitter: 20us, fsync: 0, warmup: 2s, cooldown: 50ms, check_every: 100000}

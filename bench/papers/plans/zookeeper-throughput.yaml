@@ -14,4 +14,4 @@ service_times:
   forward/setdata: 26.7us  # 18.9 + 7.8 at the leader, for another server's client
   append: 7.8us            # an entry, at a follower: taken to be what it costs to send
   send: {append: 7.8us}    # an entry, at the leader, for each follower
-driver_options: {latency: 100us, jitter: 0, fsync: 0, warmup: 6s, settle: 50ms, check_every: 1000000}
+driver_options: {latency: 100us, jitter: 0, fsync: 0, warmup: 6s, cooldown: 50ms, check_every: 1000000}

@@ -9,12 +9,13 @@ from tempfile import TemporaryDirectory
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.drivers.live.child_runtime import fresh_loop
 from weaklink.harness.drivers.live.hosts.local import Reaper
 from weaklink.harness.drivers.live.hosts.probe import probe
 from weaklink.harness.drivers.live.hosts.ssh import SshHosts
-from weaklink.harness.plan.ssh_target import Access
+from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner import host_capabilities, plan_loader
 
 HERE = "this machine"
@@ -24,7 +25,9 @@ NODE, SYSTEM = "n1", "toy"  # as a remote host is opened for them; nothing of it
 def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
     """Print what each host can do, or this machine where none is named; returns 255 where a host
     cannot be used."""
-    access = Access.of(plan_loader.options(sets, "driver_options", Access.__struct_fields__))
+    access = convert_options(
+        SshOptions, plan_loader.options(sets, "driver_options", SshOptions.__struct_fields__)
+    )
     code = EXIT_OK
     for place, host in enumerate(hosts or [HERE]):
         try:
@@ -44,7 +47,7 @@ def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
     return code
 
 
-def examine(address: str, access: Access) -> Mapping[str, list[str]]:
+def examine(address: str, access: SshOptions) -> Mapping[str, list[str]]:
     """What a host has and can do (harness.drivers.live.hosts.probe), as a run would see it: by the
     agent, which is gone again at the end. Raises InfrastructureError where the host cannot be used,
     UserError for a wrong address."""
@@ -52,7 +55,7 @@ def examine(address: str, access: Access) -> Mapping[str, list[str]]:
         return loop.run_until_complete(_examine(address, access, Path(folder)))
 
 
-async def _examine(address: str, access: Access, folder: Path) -> Mapping[str, list[str]]:
+async def _examine(address: str, access: SshOptions, folder: Path) -> Mapping[str, list[str]]:
     failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     reaper = Reaper()
     try:

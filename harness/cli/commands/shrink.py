@@ -155,7 +155,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     if faults > first.faults or outcome.ops > first.ops:  # live, no two runs are alike
         _discard(path, outcome, results)
         return None
-    choices = small.driver_options.get("choices")
+    choices = small.driver_options.get("schedule_choices")
     gain = f"from {_size(first.faults, first.ops)} to {_size(faults, outcome.ops)}"
     gain += f", by {several(tries.count, 'run')}"
     if (faults, outcome.ops) == (first.faults, first.ops) and choices is None:
@@ -301,7 +301,7 @@ class _Tries:
         """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant
         stops it before that, it is the whole run."""
         run = self.once(
-            replace(plan, recovery_time=0, driver_options={**plan.driver_options, "settle": 0})
+            replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
         )
         if run and self._wrong.check == "invariants" and (run.until or 0) < plan.time_limit:
             return replace(run, plan=plan)

@@ -41,7 +41,7 @@ from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.infrastructure import select_hosts
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.drivers.live.options import Options
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import HandshakeLauncher, Supervisor
 from weaklink.harness.drivers.live.trigger_poller import look_out
 from weaklink.harness.faults.injection import Ills, Members, Roles
@@ -67,7 +67,7 @@ class Cluster(ABC):
         failed: Completes with an error when a host or the fabric is lost.
     """
 
-    def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
+    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
         self._setup = setup
         self._options = options
         self._rng = stream(setup.seed, "crash")

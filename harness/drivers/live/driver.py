@@ -99,7 +99,7 @@ class _Run:
             self._clock.begin(cluster.origin + options.warmup)
             await self._until_all_is_asked()
             missed = self._clock.missed()
-            await asyncio.sleep(options.settle / SECOND)
+            await asyncio.sleep(options.cooldown / SECOND)
             dumps = await cluster.dumps()
             figures = {"ready_s": round(ready, 3), **await cluster.figures()}
             if missed > STILL:

@@ -30,7 +30,7 @@ from weaklink.harness.drivers.live.client import Clients
 from weaklink.harness.drivers.live.clocks import RunClock
 from weaklink.harness.drivers.live.cluster import Cluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.drivers.live.options import Options
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.property_queries import Questions
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
@@ -43,7 +43,7 @@ from weaklink.harness.faults.injection import (
 from weaklink.harness.history.op import Op
 
 
-def _create_cluster(setup: Setup, folder: Path, options: Options) -> Cluster:
+def _create_cluster(setup: Setup, folder: Path, options: LiveOptions) -> Cluster:
     match setup.system:
         case ExternalSystem():
             return ExternalCluster(setup, folder, options)
@@ -64,7 +64,8 @@ class Stage:
         completed: Callable[[Op], None],
         observed: Callable[[Op], None],
     ) -> None:
-        self.options = Options.of(setup.options, len(everyone(setup.system)))
+        self.options = setup.driver_options(LiveOptions)
+        self.options.check_port_range(len(everyone(setup.system)))
         self.clock = RunClock()
         self.cluster = _create_cluster(setup, folder, self.options)
         self.clients = Clients(setup, self.clock, completed, observed)

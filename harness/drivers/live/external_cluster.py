@@ -55,7 +55,7 @@ from weaklink.harness.drivers.live.hosts.host import distinct
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.infrastructure import select_fabric
 from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.options import Options
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.ports import taken
 from weaklink.harness.drivers.live.prerequisites import check_client_libraries, check_programs
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
@@ -73,7 +73,7 @@ RELAY_WARNING = (
 class ExternalCluster(Cluster):
     """A cluster whose nodes are external programs."""
 
-    def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
+    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
         super().__init__(setup, folder, options)
         database = setup.system
         assert isinstance(database, ExternalSystem)
@@ -88,7 +88,7 @@ class ExternalCluster(Cluster):
         hosts = self.hosts.capabilities
         self._clocks = ProgramClocks(setup.nemesis, hosts)
         self._disks = ProgramDisks(
-            setup.nemesis, SIMULATED if hosts.controls_disks else options.disk
+            setup.nemesis, SIMULATED if hosts.controls_disks else options.disk_backend
         )
         self._launcher = ExternalLauncher(
             setup, database, self.network, self._disks, self._clocks, self.ills

@@ -24,11 +24,11 @@ from weaklink.harness.drivers.live.network.nftables_fabric import (
 )
 from weaklink.harness.drivers.live.network.proxy_fabric import Proxied
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import Relayed
-from weaklink.harness.drivers.live.options import AUTO, NFT, PROXY, Options
+from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 
 
 def select_hosts(
-    setup: Setup, folder: Path, options: Options, reaper: Reaper, failed: asyncio.Future[None]
+    setup: Setup, folder: Path, options: LiveOptions, reaper: Reaper, failed: asyncio.Future[None]
 ) -> Hosts:
     """Return a host for each node and manager, as the plan's `hosts` specifies.
 
@@ -40,7 +40,9 @@ def select_hosts(
     """
     requested, names = setup.hosts, everyone(setup.system)
     shares_network = (
-        not isinstance(setup.system, ExternalSystem) or options.fabric == PROXY or options.base_port
+        not isinstance(setup.system, ExternalSystem)
+        or options.network_backend == NetworkBackend.PROXY
+        or options.base_port
     )
     if requested == "local" and (shares_network or (reason := why_not_as_local())):
         return LocalHosts(names, folder, reaper, "" if shares_network else reason)
@@ -49,11 +51,11 @@ def select_hosts(
     assert not isinstance(requested, str), f"unknown hosts {requested!r}"
     from weaklink.harness.drivers.live.hosts.ssh import SshHosts
 
-    return SshHosts(requested, names, folder, reaper, setup.spec.name, options.access, failed)
+    return SshHosts(requested, names, folder, reaper, setup.spec.name, options, failed)
 
 
 async def select_fabric(
-    setup: Setup, hosts: Hosts, options: Options, secret: bytes, failed: asyncio.Future[None]
+    setup: Setup, hosts: Hosts, options: LiveOptions, secret: bytes, failed: asyncio.Future[None]
 ) -> Fabric:
     """Return the network fabric for hosts that are already open.
 
@@ -69,13 +71,19 @@ async def select_fabric(
     if hosts.kind == SimulatedHosts.kind:
         return SimulatedFabric()
     names, is_external = everyone(setup.system), isinstance(setup.system, ExternalSystem)
-    kind = options.fabric
-    is_relayed = is_external and setup.system.capabilities.supports_relays and kind != NFT
+    kind = options.network_backend
+    is_relayed = (
+        is_external and setup.system.capabilities.supports_relays and kind != NetworkBackend.NFT
+    )
     if is_relayed and hosts.kind == "local":
         return Relayed(str(setup.seed), hosts.own.address)
-    if kind == AUTO:
-        kind = PROXY if hosts.kind == "local" and not is_external else NFT
-    if kind == NFT:
+    if kind == NetworkBackend.AUTO:
+        kind = (
+            NetworkBackend.PROXY
+            if hosts.kind == "local" and not is_external
+            else NetworkBackend.NFT
+        )
+    if kind == NetworkBackend.NFT:
         effects: frozenset[str] = getattr(setup.nemesis, "disturbs", DEEDS)
         reason = await why_not(hosts) if effects else ""
         netem_effects = sorted(effects - {CUT, LOSS})
@@ -83,14 +91,16 @@ async def select_fabric(
         if is_relayed and no_netem and hosts.kind == "namespaces":
             return Relayed(str(setup.seed), hosts.own.address)
         # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
-        if no_netem and (hasattr(setup.nemesis, "disturbs") or options.fabric == AUTO):
-            alternative = "" if is_external else ", or `fabric: proxy`"
+        if no_netem and (
+            hasattr(setup.nemesis, "disturbs") or options.network_backend == NetworkBackend.AUTO
+        ):
+            alternative = "" if is_external else ", or `network_backend: proxy`"
             reason = without_netem(netem_effects, no_netem) + alternative
         if not reason:
             return Filtered(
                 names, hosts, options.base_port, ours=not is_external, no_netem=no_netem
             )
-        if options.fabric == NFT or is_external:
+        if options.network_backend == NetworkBackend.NFT or is_external:
             if isinstance(hosts, LocalHosts) and hosts.why:
                 reason = f"nodes cannot have networks of their own: {hosts.why}"
             raise InfrastructureError(

@@ -1,88 +1,70 @@
-"""A plan's words for the live driver."""
+"""The options of the live driver."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from enum import StrEnum
 from ipaddress import IPv4Network
-from typing import Any
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta
 
-from weaklink.harness.base.durations import MS, Nanos, duration
-from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.plan.ssh_target import Access
+from weaklink.harness.base.durations import MS
+from weaklink.harness.base.options import Duration, OptionCode, OptionError, Scalar
+from weaklink.harness.plan.ssh_target import SshOptions
 
-AUTO, PROXY, NFT = "auto", "proxy", "nft"
-FABRICS = (AUTO, PROXY, NFT)
-OWN, SYSCALLS = "own", "syscalls"
-DISKS = (AUTO, OWN, SYSCALLS)
-NETWORK = "10.77.0.0/16"
+DEFAULT_NETWORK = "10.77.0.0/16"
+MAX_PORT = 65_535
 
 
-class Options(Struct, frozen=True):
-    """From a plan's `options`, times in ns. `base_port` is the first of the ports to use: for n
-    nodes and managers n * n for links, then, on other machines, two a node; with 0 the machine
-    chooses. The run starts `warmup` after the nodes; they go on for `settle` after its end, before
-    they are asked what they hold.
+class NetworkBackend(StrEnum):
+    """How network faults are injected."""
 
-    `fabric`: what lies between the nodes, the harness's proxy, or the hosts' packet filter; auto
-    chooses. `disk`: how disks of databases are broken, by a file system of our own, or by
-    the programs' syscalls; auto chooses. `network`: namespaces take a free /24 of it. How remote
-    hosts are logged in on is said by words of its own (harness.plan.ssh_target).
+    AUTO = "auto"
+    PROXY = "proxy"  # Traffic passes through the harness.
+    NFT = "nft"  # The hosts' packet filter and netem.
+
+
+class DiskBackend(StrEnum):
+    """How disk faults are injected into external programs."""
+
+    AUTO = "auto"
+    FUSE = "fuse"  # Weaklink's own file system.
+    SYSCALLS = "syscalls"  # Syncs are intercepted with seccomp.
+
+
+def _parse_network(value: str) -> str:
+    if IPv4Network(value).prefixlen > 24:
+        raise ValueError(f"expected a /24 or larger network, got {value!r}")
+    return value
+
+
+Network = Annotated[
+    str, Scalar(f"a network such as {DEFAULT_NETWORK}", {"type": "string"}, _parse_network)
+]
+
+
+class LiveOptions(SshOptions):
+    """Options of the `live` driver.
+
+    Attributes:
+        base_port: The first of the consecutive ports that a live run uses. 0 selects free ports.
+        warmup: The time between the start of the nodes and the start of the clients.
+        cooldown: How long the nodes keep running after the clients have finished.
+        network_backend: How a live run injects network faults.
+        disk_backend: How a live run injects disk faults into external programs.
+        network: The IPv4 network from which network namespaces take a free /24.
     """
 
-    base_port: int = 0
-    warmup: Nanos = 0
-    settle: Nanos = 200 * MS
-    fabric: str = AUTO
-    disk: str = AUTO
-    network: str = NETWORK
-    access: Access = Access()
+    base_port: Annotated[int, Meta(ge=0, le=MAX_PORT)] = 0
+    warmup: Duration = 0
+    cooldown: Duration = 200 * MS
+    network_backend: NetworkBackend = NetworkBackend.AUTO
+    disk_backend: DiskBackend = DiskBackend.AUTO
+    network: Network = DEFAULT_NETWORK
 
-    @classmethod
-    def of(cls, words: Mapping[str, Any], members: int) -> Options:
-        """The options in `words` for a cluster of `members`; words for the simulator are ignored.
-        Raises UserError."""
-        values: dict[str, Any] = {}
-        for name in ("warmup", "settle"):
-            if name in words:
-                try:
-                    values[name] = duration(words[name])
-                except (ValueError, TypeError, AttributeError) as error:
-                    raise UserError(f"driver_options.{name}: {error}") from error
-        for name, choices in (("fabric", FABRICS), ("disk", DISKS)):
-            values[name] = _one_of(choices, words.get(name, AUTO), name)
-        access = Access.of(words)
-        network = _network(words.get("network", NETWORK))
-        base = _base_port(words.get("base_port", 0), members)
-        return cls(base, network=network, access=access, **values)
-
-
-WORDS = frozenset({*Options.__struct_fields__, *Access.__struct_fields__} - {"access"})
-
-
-def _one_of(choices: Sequence[str], value: Any, name: str) -> str:
-    if value in choices:
-        return str(value)
-    what = f"expected {', '.join(choices)}, got {value!r}; {nearest(str(value), choices)}"
-    raise UserError(f"driver_options.{name}: {what}")
-
-
-def _base_port(value: Any, members: int) -> int:
-    last = 65_536 - members * members - 2 * members
-    if (
-        isinstance(value, int)
-        and not isinstance(value, bool)
-        and (value == 0 or 1 <= value <= last)
-    ):
-        return value
-    raise UserError(f"driver_options.base_port: expected a port from 1 to {last}, got {value!r}")
-
-
-def _network(value: Any) -> str:
-    try:
-        if isinstance(value, str) and IPv4Network(value).prefixlen <= 24:
-            return value
-    except ValueError:
-        pass
-    raise UserError(f"driver_options.network: expected a network such as {NETWORK}, got {value!r}")
+    def check_port_range(self, node_count: int) -> None:
+        """Raise OptionError if the ports of a cluster of this size do not fit above `base_port`."""
+        highest = MAX_PORT + 1 - node_count * (node_count + 2)  # One per link, and two per node.
+        if self.base_port and self.base_port > highest:
+            message = f"expected a port from 1 to {highest}, got {self.base_port}"
+            raise OptionError(("driver_options", "base_port"), message, OptionCode.OUT_OF_RANGE)

@@ -19,7 +19,7 @@ from weaklink.harness.drivers.live.hosts.host import Pipe, Running
 from weaklink.harness.drivers.live.infrastructure import select_fabric
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.drivers.live.options import Options
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.faults.injection import Ills
 from weaklink.harness.history.node_state import Dump, NodeId
@@ -30,7 +30,7 @@ NODE_MAIN = "weaklink.harness.drivers.live.node_main"
 class StateMachineCluster(Cluster):
     """A cluster whose nodes run a system's state machines, one in each process."""
 
-    def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
+    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
         super().__init__(setup, folder, options)
         self._launcher: StateMachineLauncher  # Needs the fabric, so `open` creates it.
         self._rejected_connections = 0  # Connections to nodes from outside this run.

@@ -31,7 +31,7 @@ from weaklink.harness.drivers.live.hosts.host import Running
 from weaklink.harness.drivers.live.hosts.probe import modules
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.drivers.live.options import Options
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.faults.link_rules import Disturbances, bent
 from weaklink.harness.faults.triggers import RECEIVES, SENDS
@@ -50,7 +50,7 @@ Received = Callable[[NodeId, NodeId, Body], None]  # Takes the node, the client 
 class StdioCluster(Cluster):
     """A cluster whose nodes exchange messages through the controller, over pipes."""
 
-    def __init__(self, setup: Setup, folder: Path, options: Options) -> None:
+    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
         super().__init__(setup, folder, options)
         assert isinstance(setup.system, StdioSystem)
         self._system = setup.system

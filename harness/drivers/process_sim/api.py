@@ -16,7 +16,8 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.nemesis import Cut
-from weaklink.harness.drivers.process_sim.host import EPOCH, Host, Process, guest_environment
+from weaklink.harness.drivers.process_sim.host import Host, Process, guest_environment
+from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.simulator import World
 
 SAME = {"LANG": "C.UTF-8", "TZ": "UTC"}  # variables that would differ from machine to machine
@@ -55,7 +56,9 @@ class Program:
 class Scene:
     """A world that stands still until it is told to `run`. `with` it, or `close` it."""
 
-    def __init__(self, seed: int, again: str, date: Nanos = EPOCH, depth: int = 0) -> None:
+    def __init__(
+        self, seed: int, again: str, date: Nanos = DEFAULT_START_TIME, depth: int = 0
+    ) -> None:
         self.seed, self._again = seed, again  # the command
         self.is_closed = False
         self._world = World(seed, [], date=date, depth=depth)

@@ -33,8 +33,8 @@ from weaklink.harness.drivers.process_sim.disk import Disk
 from weaklink.harness.drivers.process_sim.fs_isolation import Apart
 from weaklink.harness.drivers.process_sim.host import Process, guest_environment
 from weaklink.harness.drivers.process_sim.native_server import Beside, check_namespaces
+from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
 from weaklink.harness.drivers.process_sim.simulator import CONTROLLER, World
-from weaklink.harness.drivers.sim.options import Options
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
 from weaklink.harness.history import assertions
 from weaklink.harness.history.formatting import few
@@ -48,7 +48,6 @@ SENDS, CHANGES = "doom sends", "doom"
 DOOMS = ("", SENDS, CHANGES, CHANGES)
 POINTS = 8  # of that kind, at one of which it is
 STANDS = 10 * US  # a node stands still so long at a moment that a fault waits for
-OF_THE_WORLD = ("latency", "jitter", "fsync", "date", "depth", "choices")  # of the options
 COMPILED = (
     "Python had to compile installed packages first, so a replay of this run may differ. "
     "`python -m compileall .venv` compiles them all"
@@ -121,11 +120,20 @@ def _has_data(path: Path) -> bool:
 
 def _world(setup: Setup) -> World:
     """A world as the plan's options say."""
-    options, nodes = Options.of(setup.options), everyone(setup.system)
-    given = {name: getattr(options, name) for name in OF_THE_WORLD if name in setup.options}
-    world, rng = World(setup.seed, [*nodes, CLIENTS], **given), stream(setup.seed, "clocks")
+    options, nodes = setup.driver_options(ProcessSimOptions), everyone(setup.system)
+    world = World(
+        setup.seed,
+        [*nodes, CLIENTS],
+        latency=options.latency,
+        jitter=options.jitter,
+        fsync=options.fsync,
+        date=options.start_time,
+        depth=options.schedule_depth,
+        choices=options.schedule_choices,
+    )
+    rng = stream(setup.seed, "clocks")
     for node in nodes:
-        world.hosts[node].speed += round(options.drift * SECOND) * rng.choice((-1, 0, 1))
+        world.hosts[node].speed += round(options.clock_drift * SECOND) * rng.choice((-1, 0, 1))
     return world
 
 

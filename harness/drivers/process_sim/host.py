@@ -28,9 +28,9 @@ from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_sign
 from weaklink.harness.drivers.process_sim import fork_server, seccomp
 from weaklink.harness.drivers.process_sim.disk import Disk
 from weaklink.harness.drivers.process_sim.fork_server import INSIDE, Fork
+from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.scheduler import Schedule
 
-EPOCH = 1_800_000_000 * SECOND  # what wall clocks show when the world begins: 2027-01-15
 OWN_HOME = "WEAKLINK_HOME"
 PATIENCE = 60.0  # real seconds for a turn
 PIECE = 1 << 16  # bytes that are read at a time
@@ -57,7 +57,7 @@ class Host:
     def __init__(self, name: str, address: str) -> None:
         self.name, self.address = name, address
         self.is_up, self.is_paused = True, False
-        self.wall: Nanos = EPOCH
+        self.wall: Nanos = DEFAULT_START_TIME
         self.speed = SECOND
         self.folder = ""
         self.disk: Disk | None = None

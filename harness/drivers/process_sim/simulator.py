@@ -30,8 +30,9 @@ from weaklink.harness.drivers.process_sim.guest_requests import (
     ONLY_PYTHON,
     GuestRequests,
 )
-from weaklink.harness.drivers.process_sim.host import EPOCH, PATIENCE, Host, Item, Process
+from weaklink.harness.drivers.process_sim.host import PATIENCE, Host, Item, Process
 from weaklink.harness.drivers.process_sim.network import Network
+from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.scheduler import Schedule
 from weaklink.harness.drivers.process_sim.workspace import Workspace
 
@@ -66,7 +67,7 @@ class World:
         latency: Nanos = 200 * US,
         jitter: Nanos = MS,
         fsync: Nanos = MS,
-        date: Nanos = EPOCH,
+        date: Nanos = DEFAULT_START_TIME,
         depth: int = 0,
         choices: Mapping[str, int] | None = None,
     ) -> None:

@@ -32,7 +32,7 @@ from weaklink.harness.drivers.sim.cluster import Network
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.journal import NodeJournal
 from weaklink.harness.drivers.sim.metrics import collect_metrics
-from weaklink.harness.drivers.sim.options import Options
+from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.serialization import wire_of
 from weaklink.harness.drivers.sim.simulator import Simulator
@@ -93,7 +93,7 @@ class SimRun:
         assert isinstance(setup.system, StateMachineSystem)
         self._setup = setup
         self._steps = steps
-        self._options = options = Options.of(setup.options)
+        self._options = options = setup.driver_options(SimOptions)
         self._invariants = setup.system.invariants() if options.invariants else NoInvariants()
         self._invariant_checks = 0
         self._commands: list[Command | None] = []  # None ends the run.
@@ -219,7 +219,7 @@ class SimRun:
                 self._inject(command.op)
             elif kind is Stop:
                 self._wake_id += 1
-                sim.at(sim.now + self._options.settle, self._finish, _DUMP_RETRIES)
+                sim.at(sim.now + self._options.cooldown, self._finish, _DUMP_RETRIES)
             else:
                 return True
         commands.clear()

@@ -29,7 +29,7 @@ from weaklink.harness.contracts.state_machine import Note
 from weaklink.harness.contracts.system import StateMachineSystem, everyone
 from weaklink.harness.drivers.sim.cluster import Clock, Endpoint, Node, Work
 from weaklink.harness.drivers.sim.journal import NodeJournal
-from weaklink.harness.drivers.sim.options import Options
+from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.simulator import Simulator
 from weaklink.harness.faults.injection import Ills, Members, Roles
@@ -43,7 +43,7 @@ class SimCluster:
     def __init__(
         self,
         setup: Setup,
-        options: Options,
+        options: SimOptions,
         sim: Simulator,
         streams: RandomStreams,
         journal: NodeJournal,
@@ -66,12 +66,14 @@ class SimCluster:
         sim.awaited = triggers if triggers.has(*OF_CORES) else None
         self._true_clock = Clock(AN_HOUR if moves_clocks(setup.nemesis) else 0)
         clock_rng = stream(setup.seed, "clocks")
-        for node in self.nodes.values() if options.drift or self._true_clock.offset else ():
-            drift = options.drift * clock_rng.choice((-1, 0, 1))
+        for node in self.nodes.values() if options.clock_drift or self._true_clock.offset else ():
+            drift = options.clock_drift * clock_rng.choice((-1, 0, 1))
             node.clock = replace(self._true_clock, drift=drift)
-        for node in self.nodes.values() if options.skew else ():
+        for node in self.nodes.values() if options.clock_skew else ():
             clock = node.clock or self._true_clock
-            node.clock = replace(clock, offset=clock.offset + clock_rng.randrange(options.skew))
+            node.clock = replace(
+                clock, offset=clock.offset + clock_rng.randrange(options.clock_skew)
+            )
         for name, service in services(setup.costs, setup.system).items():
             self.nodes[name].work = Work(service)
 

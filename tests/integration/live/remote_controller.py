@@ -12,11 +12,11 @@ from pathlib import Path
 from weaklink.harness.drivers.live.hosts import upload
 from weaklink.harness.drivers.live.hosts.host import Task
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
-from weaklink.harness.plan.ssh_target import Access, remote
+from weaklink.harness.plan.ssh_target import SshOptions, remote
 
 
 async def visit(address: str, token: str) -> None:
-    host = SshHost(remote(address), Access(), Path("/nowhere"), token, str)
+    host = SshHost(remote(address), SshOptions(), Path("/nowhere"), token, str)
     await host.prepare(upload.archives("raft"))
     folder = host.folder("n1")
     task = Task(name="n1", folder=folder, log=f"{folder}/node.log", argv=("sleep", "60"))

@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts.host import GONE, Task
 from weaklink.harness.drivers.live.hosts.local import environment
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
-from weaklink.harness.plan.ssh_target import Access, remote
+from weaklink.harness.plan.ssh_target import SshOptions, remote
 
 pytestmark = pytest.mark.live
 
@@ -67,7 +67,7 @@ def test_agent_runs_and_ends_processes_and_their_logs_are_fetched(tmp_path: Path
 
 
 async def _visit(results: Path) -> SshHost:
-    host = NearHost(remote("ssh://root@near"), Access(), results, "token", str)
+    host = NearHost(remote("ssh://root@near"), SshOptions(), results, "token", str)
     await host.prepare(())
     try:
         assert abs(host.offset) < 60 * SECOND  # one machine has one clock

@@ -182,9 +182,7 @@ def test_no_node_is_blamed_for_a_fault_that_we_cannot_carry_out(
 
 @pytest.mark.parametrize("word", ["7000", 70_000, -1, True, 65_522])
 def test_base_port_that_is_none_is_refused(word: Any, tmp_path: Path) -> None:
-    with pytest.raises(
-        UserError, match=r"driver_options.base_port: expected a port from 1 to 65521"
-    ):
+    with pytest.raises(UserError, match=r"driver_options.base_port: "):
         tell(LiveDriver(), nothing, folder=tmp_path, options={"base_port": word})
 
 

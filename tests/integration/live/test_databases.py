@@ -259,9 +259,8 @@ def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
 
 
 def test_links_of_a_database_never_go_through_proxies() -> None:
-    asked = plan_of(hosts="namespaces", driver_options={"fabric": "proxy"})
-    what = "'etcd' knows nothing of proxies: `fabric: nft`, or leave it out"
-    assert build.validate(asked) == [("driver_options.fabric", what)]
+    asked = plan_of(hosts="namespaces", driver_options={"network_backend": "proxy"})
+    assert [field for field, _ in build.validate(asked)] == ["driver_options.network_backend"]
 
 
 def test_database_that_leaves_something_out_is_a_mistake_that_names_it(

@@ -112,7 +112,7 @@ def test_nodes_reach_others_at_ports_and_addresses_that_no_plan_names(tmp_path: 
         done = yield Do("read", None, "n1")
         assert (done.type, done.value) == ("ok", "10.77.0.1 moremore datagram moremore datagram")
 
-    direct = {"fabric": "nft"}
+    direct = {"network_backend": "nft"}
     tell(
         LiveDriver(),
         story,

@@ -59,7 +59,7 @@ class Apart(LiveDriver):
     fabric = "proxy"
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
-        options = {"fabric": self.fabric, **setup.options}
+        options = {"network_backend": self.fabric, **setup.options}
         setup = replace(setup, hosts="namespaces", options=options)
         return super().drive(setup, steps, on_status)
 

@@ -28,7 +28,7 @@ PATIENT = {"timeout": "5s"}
 
 
 def told(story: Callable[[], Telling], folder: Path) -> None:
-    over = Over("namespaces", {"fabric": "nft"})
+    over = Over("namespaces", {"network_backend": "nft"})
     assert tell(over, story, folder=folder, system_options=PATIENT).ending.node_failures == ()
 
 
@@ -163,7 +163,7 @@ def test_remote_hosts_delay_links_and_keep_nothing_of_it(servers: Sshds, tmp_pat
         assert proof["delayed"] > 0, proof
         assert kept(servers.spaces[1]) != before[1]
 
-    over = Over(tuple(servers.hosts), {"fabric": "nft"})
+    over = Over(tuple(servers.hosts), {"network_backend": "nft"})
     tell(over, story, folder=tmp_path / "run", system_options=PATIENT)
     assert [kept(space) for space in servers.spaces] == before
 

@@ -105,12 +105,7 @@ def test_a_wiped_node_has_nothing_left_on_a_disk_that_can_be_broken(
 
 def test_a_backend_is_refused_for_a_fault_that_it_cannot_inject() -> None:
     with pytest.raises(PlanError, match="fill-disk"):
-        load_plan(KNOWN / "redis-full-disk.yaml", ["driver_options.disk=syscalls"])
-
-
-def test_the_removed_lazyfs_backend_is_an_error_that_names_its_replacement() -> None:
-    with pytest.raises(PlanError, match="FUSE"):
-        load_plan(KNOWN / "redis-unsynced.yaml", ["driver_options.disk=lazyfs"])
+        load_plan(KNOWN / "redis-full-disk.yaml", ["driver_options.disk_backend=syscalls"])
 
 
 @pytest.mark.real
@@ -119,14 +114,14 @@ def test_the_removed_lazyfs_backend_is_an_error_that_names_its_replacement() -> 
 @pytest.mark.parametrize(
     "disk",
     [
-        pytest.param("own", marks=pytest.mark.needs("disks of databases")),
+        pytest.param("fuse", marks=pytest.mark.needs("disks of databases")),
         pytest.param("syscalls", marks=pytest.mark.needs("power cuts of databases")),
     ],
 )
 def test_redis_loses_in_a_power_cut_what_it_did_not_sync(
     name: str, disk: str, tmp_path: Path, token: str
 ) -> None:
-    came = run(name, tmp_path, f"driver_options.disk={disk}")
+    came = run(name, tmp_path, f"driver_options.disk_backend={disk}")
     assert not {n: one for n, one in came.results.items() if one.exit}
     assert came.figures["disk"] == disk
     assert not mounts(tmp_path) and not left_after(token, 5)
@@ -138,6 +133,6 @@ def test_redis_loses_in_a_power_cut_what_it_did_not_sync(
 def test_nats_loses_in_a_power_cut_what_it_did_not_sync(
     name: str, tmp_path: Path, token: str
 ) -> None:
-    came = run(name, tmp_path, "driver_options.disk=syscalls")
+    came = run(name, tmp_path, "driver_options.disk_backend=syscalls")
     assert not {n: one for n, one in came.results.items() if one.exit}
     assert not left_after(token, 5)

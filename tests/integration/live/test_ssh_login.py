@@ -18,7 +18,7 @@ from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli import main
 from weaklink.harness.drivers.live.hosts import upload
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
-from weaklink.harness.plan.ssh_target import Access, remote
+from weaklink.harness.plan.ssh_target import SshOptions, remote
 
 pytestmark = [
     pytest.mark.live,
@@ -53,7 +53,7 @@ def there(servers: Sshds, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Ss
     return servers
 
 
-def visit(address: str, access: Access = Access()) -> str:  # noqa: B008 it is frozen
+def visit(address: str, access: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
     """Open a host, ask its name, close it."""
 
     async def go() -> str:
@@ -67,7 +67,7 @@ def visit(address: str, access: Access = Access()) -> str:  # noqa: B008 it is f
     return asyncio.run(go())
 
 
-def refusal(address: str, access: Access = Access()) -> str:  # noqa: B008 it is frozen
+def refusal(address: str, access: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
     """What is said where a host cannot be opened: one sentence that begins with its name."""
     with pytest.raises(InfrastructureError) as error:
         visit(address, access)
@@ -124,7 +124,7 @@ def test_greetings_of_a_login_shell_are_no_matter(there: Sshds) -> None:
 def test_wrong_key_is_named(there: Sshds) -> None:
     wrong = there.home / "wrong"
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(wrong))
-    said = refusal(there.hosts[0], Access(identity=str(wrong)))
+    said = refusal(there.hosts[0], SshOptions(identity=str(wrong)))
     assert said.startswith(f"root was not let in with {wrong} SHA256:")
     assert said.endswith("put the public half of one into ~/.ssh/authorized_keys there")
 
@@ -160,7 +160,7 @@ def test_unknown_host_is_not_believed_unless_that_is_said(there: Sshds) -> None:
         in said
     )
     assert f">> {known} (or say accept_unknown_hosts: true" in said
-    assert visit(there.hosts[0], Access(accept_unknown_hosts=True)) == there.addresses[0]
+    assert visit(there.hosts[0], SshOptions(accept_unknown_hosts=True)) == there.addresses[0]
     assert known.read_text() == ""  # believed once is not known
 
 
@@ -168,7 +168,7 @@ def test_unknown_host_is_not_believed_unless_that_is_said(there: Sshds) -> None:
 def test_changed_host_key_is_never_believed(there: Sshds, accept: bool) -> None:
     known = there.home / ".ssh/known_hosts"
     known.write_text(f"{there.addresses[0]} {there.public(2)}\n")
-    said = refusal(there.hosts[0], Access(accept_unknown_hosts=accept))
+    said = refusal(there.hosts[0], SshOptions(accept_unknown_hosts=accept))
     assert said.startswith("its host key has changed: it was ssh-ed25519 SHA256:")
     assert said.endswith(f"ssh-keygen -R '{there.addresses[0]}' -f {known}")
 
@@ -178,7 +178,7 @@ def test_file_of_known_hosts_and_key_may_be_named(there: Sshds) -> None:
     known, key = there.home / "hosts", there.home / "key"
     (ssh / "known_hosts").rename(known)
     (ssh / "id_ed25519").rename(key)
-    access = Access(identity=str(key), known_hosts=str(known))
+    access = SshOptions(identity=str(key), known_hosts=str(known))
     assert visit(there.hosts[0], access) == there.addresses[0]
 
 
@@ -209,7 +209,7 @@ def test_host_that_nobody_answers_at_is_told_from_a_port_that_nobody_listens_at(
 
 
 def test_host_without_python_is_told_what_to_install(there: Sshds) -> None:
-    said = refusal(there.hosts[0], Access(python="/nowhere/python"))
+    said = refusal(there.hosts[0], SshOptions(python="/nowhere/python"))
     assert said.startswith("there is no /nowhere/python: install python3.")
     assert said.endswith("or name another by `python` in the plan's options")
 
@@ -228,7 +228,7 @@ def test_python_that_does_not_fit_is_named(there: Sshds, how: str, seen: str) ->
     python = there.home / "python"
     python.write_text(FAKE.format(how=how))
     python.chmod(0o755)
-    said = refusal(there.hosts[0], Access(python=str(python)))
+    said = refusal(there.hosts[0], SshOptions(python=str(python)))
     assert said.startswith(f"its Python does not fit: {python} ") and seen in said
 
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.simulated_program import alone
-from weaklink.harness.drivers.process_sim.host import EPOCH
+from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.simulator import World
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
 )
-BEGAN = EPOCH // 10**9
+BEGAN = DEFAULT_START_TIME // 10**9
 
 CLOCKS = """
 import datetime, sqlite3, sys, time

@@ -113,7 +113,9 @@ def test_operators_restore_a_backup_and_run_a_command_in_simulated_time() -> Non
         {"fault": "restore", "at": "500ms", "duration": "500ms"},
         {"fault": "exec", "command": [sys.executable, "-c", asks], "at": "1900ms"},
     ]
-    came = run(store(system=COPIES, nemesis=faults, driver_options={"date": "2031-05-06"}, rate=4))
+    came = run(
+        store(system=COPIES, nemesis=faults, driver_options={"start_time": "2031-05-06"}, rate=4)
+    )
     assert came.results["faults-applied"].data["restore"]["restored"] == 1
     assert "ended with code 1: 2031-05-06" in str(came.results["node-crashes"].cause)
     assert came.results["linearizable"].verdict != "invalid"

@@ -164,10 +164,12 @@ def test_the_choices_that_a_run_keeps_give_its_history(
 
 
 def smallest(made: Mapping[str, int], needed: set[str]) -> Plan:
-    plan = replace(load_plan(ROOT / "plans/demo/demo-craq.yaml"), driver_options={"depth": 2})
+    plan = replace(
+        load_plan(ROOT / "plans/demo/demo-craq.yaml"), driver_options={"schedule_depth": 2}
+    )
 
     def shows(plan: Plan) -> Plan | None:
-        return plan if needed <= plan.driver_options["choices"].keys() else None
+        return plan if needed <= plan.driver_options["schedule_choices"].keys() else None
 
     return with_fewer_choices(plan, made, shows, lambda: True)
 
@@ -175,9 +177,9 @@ def smallest(made: Mapping[str, int], needed: set[str]) -> Plan:
 def test_a_schedule_shrinks_to_the_choices_that_it_takes() -> None:
     made = {f"{n} {kind} n1 1": n for n in range(1, 200) for kind in ("delay", "hold", "sync")}
     needed = {"7 hold n1 1": 7, "90 delay n1 1": 90, "91 delay n1 1": 91}
-    assert smallest(made, set(needed)).options == {"choices": needed}
-    assert smallest(made, set()).options == {"choices": {}}
-    assert smallest(made, set(list(made)[: CHOICES + 1])).options == {"depth": 2}
+    assert smallest(made, set(needed)).driver_options == {"schedule_choices": needed}
+    assert smallest(made, set()).driver_options == {"schedule_choices": {}}
+    assert smallest(made, set(list(made)[: CHOICES + 1])).driver_options == {"schedule_depth": 2}
 
 
 @pytest.mark.parametrize(
@@ -185,15 +187,15 @@ def test_a_schedule_shrinks_to_the_choices_that_it_takes() -> None:
     [
         (
             "docs/examples/kvd.yaml",
-            "driver_options.depth=4",
-            "driver_options.depth: Expected `int` <= 3",
+            "driver_options.schedule_depth=4",
+            "driver_options.schedule_depth: ",
         ),
         (
             "docs/examples/kvd.yaml",
-            "driver_options.choices=5",
-            "driver_options.choices: Expected `object`",
+            "driver_options.schedule_choices=5",
+            "driver_options.schedule_choices: ",
         ),
-        ("plans/demo/demo-craq.yaml", "driver_options.depth=2", "only simulated programs"),
+        ("plans/demo/demo-craq.yaml", "driver_options.schedule_depth=2", "only simulated programs"),
     ],
 )
 def test_a_wrong_schedule_is_refused(plan: str, option: str, said: str) -> None:

@@ -37,6 +37,7 @@ def test_every_database_declares_options_with_a_timeout(name: str) -> None:
         ("etcd", "read_mode", "fresh", OptionCode.INVALID_VALUE),
         ("etcd", "lease", 0, OptionCode.OUT_OF_RANGE),
         ("etcd", "hartbeat", "1s", OptionCode.UNKNOWN_KEY),
+        ("etcd", "heartbeat", "10x", OptionCode.INVALID_VALUE),
         ("zookeeper-server", "snapshot_every", 1, OptionCode.OUT_OF_RANGE),
         ("valkey", "sentinels", 0, OptionCode.OUT_OF_RANGE),
         ("nats", "sync_interval", "often", OptionCode.INVALID_VALUE),

@@ -22,16 +22,16 @@ from weaklink.harness.drivers.live.disks.wal import FILE, REFUSED
 from weaklink.harness.drivers.live.hosts.host import STOP_LIMIT, Host, Running, Task
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.options import AUTO, OWN, SYSCALLS
+from weaklink.harness.drivers.live.options import DiskBackend
 from weaklink.harness.history.node_state import NodeId
 
 SIMULATED = SimulatedHosts.kind
 MODULES = {  # the first is taken that is there
-    OWN: fuse,
-    SYSCALLS: seccomp,
+    DiskBackend.FUSE: fuse,
+    DiskBackend.SYSCALLS: seccomp,
     SIMULATED: simulated,
 }
-IN_PLACE = (SYSCALLS, SIMULATED)  # without a file system of their own
+IN_PLACE = (DiskBackend.SYSCALLS, SIMULATED)  # without a file system of their own
 LOOKS = 1000  # times that is looked whether a file system is there: 20 s
 LOOK_EVERY = 0.02  # seconds
 
@@ -51,8 +51,8 @@ class ProgramDisks:
         another was asked for is said when a node starts."""
         if not self._breaks:
             return
-        self.kind = OWN if self._asked == AUTO else self._asked
-        if self._asked == AUTO and self._breaks == {Crash}:
+        self.kind = DiskBackend.FUSE if self._asked == DiskBackend.AUTO else self._asked
+        if self._asked == DiskBackend.AUTO and self._breaks == {Crash}:
             for kind, module in MODULES.items():
                 if not any([await host.call(module.why_not) for host in hosts]):
                     self.kind = kind
@@ -100,7 +100,7 @@ class ProgramDisks:
     async def lose(self, member: Member, *, torn: bool, share: float) -> dict[str, int]:
         """Take from a node that is down all that was not synced, or all but a part if `torn`;
         returns how many files lost something, and how many bytes."""
-        if self.kind == OWN:
+        if self.kind == DiskBackend.FUSE:
             await self._unmount(member)
         lose = MODULES[self.kind].lose
         lost: dict[str, int] = await member.host.call(lose, member.folder, torn, share)

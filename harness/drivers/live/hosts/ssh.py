@@ -33,7 +33,7 @@ from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT, log_in, place
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history import assertions
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.ssh_target import Access, Remote, remote
+from weaklink.harness.plan.ssh_target import Remote, SshOptions, remote
 
 T = TypeVar("T")
 
@@ -125,7 +125,12 @@ class SshHost:
     """A machine that is reached by SSH."""
 
     def __init__(
-        self, remote: Remote, access: Access, folder: Path, token: str, lost: Callable[[str], None]
+        self,
+        remote: Remote,
+        access: SshOptions,
+        folder: Path,
+        token: str,
+        lost: Callable[[str], None],
     ) -> None:
         self.name = str(remote)
         self.address = self.controller = LOOPBACK
@@ -335,7 +340,7 @@ class SshHosts:
         folder: Path,
         reaper: Reaper,
         system: str,
-        access: Access,
+        access: SshOptions,
         failed: asyncio.Future[None],
     ) -> None:
         self.token = reaper.token

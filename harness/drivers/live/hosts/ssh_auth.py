@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.plan.ssh_target import Access, Remote
+from weaklink.harness.plan.ssh_target import Remote, SshOptions
 
 LIMIT = 10.0  # seconds for each of: to connect, to shake hands, to be let in
 _LOG = "weaklink.paramiko"  # says nothing: what goes wrong is raised, in one sentence
@@ -43,7 +43,7 @@ class Place(Struct, frozen=True):
         return self.host if self.port == 22 else f"[{self.host}]:{self.port}"
 
 
-def place(remote: Remote, access: Access) -> Place:
+def place(remote: Remote, access: SshOptions) -> Place:
     """Where to log in. Raises InfrastructureError for a configuration that we cannot follow."""
     config = _configured(remote)
     for word in ("proxyjump", "proxycommand"):
@@ -65,7 +65,7 @@ def place(remote: Remote, access: Access) -> Place:
     )
 
 
-def log_in(there: Place, access: Access) -> paramiko.Transport:
+def log_in(there: Place, access: SshOptions) -> paramiko.Transport:
     """A connection on which commands can be run. Raises InfrastructureError: one sentence with the
     cure."""
     transport = paramiko.Transport(_connect(there))

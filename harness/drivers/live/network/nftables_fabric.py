@@ -124,7 +124,7 @@ class Filtered(Fabric):
     def able(self, action: Cut | Shape) -> str:
         """Without netem nobody delays, doubles or reorders; and it doubles at once."""
         if isinstance(action, Shape) and action.late:
-            return "`duplicate_delay` requires `driver_options: {fabric: proxy}`"
+            return "`duplicate_delay` requires `driver_options: {network_backend: proxy}`"
         if (
             self._no_netem
             and isinstance(action, Shape)

@@ -158,7 +158,7 @@ def test_start_of_the_run_comes_after_the_warmup() -> None:
         assert echo.time < 2 * MS
         yield Rest(10 * MS)
 
-    figures = told(story, options={"warmup": "3s", "settle": "1s"}).ending.figures
+    figures = told(story, options={"warmup": "3s", "cooldown": "1s"}).ending.figures
     assert 1010 * MS < figures["simulated_end"] < 1015 * MS
 
 
@@ -270,7 +270,7 @@ def test_clocks_drift_apart_within_the_bound_and_the_same_in_every_run(
     monkeypatch.setattr("weaklink.harness.drivers.sim.driver.Simulator", Watched)
     for drift in (0.1, 0.1, 0):
         seen.append([])
-        told(story, options={"drift": drift})
+        told(story, options={"clock_drift": drift})
     drifts = [clock.drift for clock in seen[0]]
     assert all(abs(drift) <= 0.1 for drift in drifts)
     assert len(set(drifts)) == len(drifts) > 1
@@ -279,7 +279,7 @@ def test_clocks_drift_apart_within_the_bound_and_the_same_in_every_run(
 
 
 @pytest.mark.parametrize(
-    "words", [{"latency": "5 parsecs"}, {"fsync": []}, {"check_every": "x"}, {"drift": 1}]
+    "words", [{"latency": "5 parsecs"}, {"fsync": []}, {"check_every": "x"}, {"clock_drift": 1}]
 )
 def test_bad_option_is_the_users_mistake_and_is_named(words: dict[str, Any]) -> None:
     with pytest.raises(UserError, match=f"driver_options.{next(iter(words))}: "):

@@ -1,0 +1,84 @@
+"""The type and the validation of a plan's `driver_options`.
+
+`--driver` switches a plan between drivers, so a plan may set options of all three. Each driver
+reads its own with `Setup.driver_options`.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Iterator
+from typing import Any, get_type_hints
+
+from msgspec import UNSET, UnsetType
+
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    Options,
+    convert_options,
+)
+from weaklink.harness.contracts.driver import select_driver, select_options
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, everyone
+from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
+from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
+from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.plan.schema import Plan
+
+
+def _merge(name: str, summary: str, structs: Iterable[type[Options]]) -> type[Options]:
+    """Create a struct with the fields of several. It has no defaults, because theirs differ."""
+    annotations: dict[str, Any] = {}
+    descriptions: list[str] = []
+    for struct in structs:
+        hints = get_type_hints(struct, include_extras=True)
+        annotations |= {field: hints[field] | UnsetType for field in struct.__struct_fields__}
+        docs = (base.__doc__ or "" for base in struct.__mro__[: struct.__mro__.index(Options)])
+        descriptions += [inspect.cleandoc(doc).partition("Attributes:")[2] for doc in docs]
+    namespace = {
+        "__module__": __name__,
+        "__doc__": f"{summary}\n\nAttributes:{''.join(descriptions)}",
+        "__annotations__": annotations,
+        **dict.fromkeys(annotations, UNSET),
+    }
+    return type(name, (Options,), namespace)
+
+
+DriverOptions = _merge(
+    "DriverOptions",
+    "Options of the drivers. Each driver ignores those of the others.",
+    (ProcessSimOptions, SimOptions, LiveOptions),
+)
+
+
+def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionError]:
+    """Yield the errors in a plan's `driver_options`, whichever driver they belong to."""
+    try:
+        convert_options(DriverOptions, plan.driver_options)
+    except OptionErrors as errors:
+        yield from errors.under("driver_options").errors
+        return
+    live = select_options(LiveOptions, plan.driver_options)
+    try:
+        live.check_port_range(len(everyone(system)) if system else plan.nodes)
+    except OptionError as error:
+        yield error
+    if system is None:
+        return
+    if not select_driver(DriverMode.SIM, system).capabilities.controls_schedule:
+        for key in sorted(plan.driver_options.keys() & {"schedule_depth", "schedule_choices"}):
+            yield _unsupported(key, "only simulated programs have such a schedule")
+    if live.network_backend is NetworkBackend.PROXY and not system.capabilities.supports_relays:
+        message = f"{system.name!r} cannot use proxies: use `nft`, or omit this option"
+        yield _unsupported("network_backend", message)
+    shares_address = plan.hosts == "local" and not isinstance(system, ExternalSystem)
+    if live.network_backend is NetworkBackend.NFT and shares_address:
+        message = "a packet filter cannot tell nodes on one address apart: set `hosts: namespaces`"
+        yield _unsupported("network_backend", message)
+
+
+def _unsupported(key: str, message: str) -> OptionError:
+    return OptionError(("driver_options", key), message, OptionCode.UNSUPPORTED)
