@@ -141,6 +141,7 @@ EXTERNAL_PHRASES = {
     ("bench/performance/checking/row.py", "no verdict"),  # A table in the documentation.
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),
+    ("harness/report/attribution.py", "too many open files"),
     ("systems/external/program.py", "unknown field"),  # An error from msgspec.
 }
 

@@ -103,3 +103,6 @@ class ErrorCode(StrEnum):
     # Unexpected exceptions
     USER_CODE_ERROR = "user-code-error"
     INTERNAL_ERROR = "internal-error"
+
+    # Earlier versions
+    UNCLASSIFIED = "unclassified"

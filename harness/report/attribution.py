@@ -82,6 +82,8 @@ def for_error(error: ErrorInfo) -> Blame:
     """Attribute an error that prevented a run from finishing."""
     if _is_resource_exhaustion(error.code, error.fields):
         return Blame(MACHINE, "The machine ran out of something that the run needs.")
+    if error.code == ErrorCode.UNCLASSIFIED:
+        return Blame(HARNESS, "An earlier version saved this error without a code. Replay the run.")
     if error.code == ErrorCode.USER_CODE_ERROR:
         return Blame(SYSTEM, "Your own code raised an error. The traceback is in weaklink.log.")
     if error.code == ErrorCode.INTERNAL_ERROR:

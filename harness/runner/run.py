@@ -308,7 +308,7 @@ def check_all(
 def _seen_by_driver(ending: Ending, driver: DriverCapabilities) -> dict[str, Result]:
     """Return the results that only the driver can give.
 
-    These are `invariants` for simulated state machines, and `nodes` for processes.
+    These are `invariants` for simulated state machines, and `node-crashes` for processes.
     """
     if ending.violation is not None:
         return {"invariants": Result.invalid(error_finding(ending.violation))}

@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec import Struct, convert
 
 from weaklink.harness.base.durations import Nanos, show
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, worst_within
 from weaklink.harness.base.notes import NoteCode, RunNote
@@ -47,6 +48,9 @@ def redraw(name: str) -> int:
     stored = again.run.results
     plan = again.run.plan
     told = [_stored_note(note) for note in stored.get("notes") or ()]
+    error = convert(stored.get("error"), ErrorInfo | None)
+    if error is None and told and stored.get("exit") == EXIT_BROKEN:  # Saved by an earlier version.
+        error = ErrorInfo(ErrorCode.UNCLASSIFIED, told.pop(0).message)
     notes = report.draw(
         folder,
         plan,
@@ -57,7 +61,7 @@ def redraw(name: str) -> int:
         duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
         warning="; ".join(again.notes),
         told=told,
-        error=convert(stored.get("error"), ErrorInfo | None),
+        error=error,
         command=replay_command(folder),  # not what is kept: who made the folder would choose it
     )
     for note in dict.fromkeys((*again.notes, *map(str, notes))):

@@ -195,7 +195,7 @@ REFUSED = ErrorInfo(ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  n
 @pytest.mark.parametrize(
     ("error", "ops", "code", "said"),
     [
-        (REFUSED, 0, 0, "runs: nodes: no start: no batch below 100 (dr"),
+        (REFUSED, 0, 0, "runs: node-crashes: no start: no batch below 100 (dr"),
         (
             ErrorInfo(ErrorCode.OPERATION_NEVER_SUCCEEDED, "no reads"),
             9,

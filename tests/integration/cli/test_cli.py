@@ -348,8 +348,16 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
     assert json.loads(log.with_name("results.json").read_text())["exit"] == 255
     for page in ("index.html", "runs.html"):
         listed = Path("results", page).read_text()
-        assert "broke off" in listed and "no such luck" in listed
+        assert "no such luck" in listed
     assert Path("results/latest").resolve() != log.parent.resolve()
+    assert main(["report", bad["folder"]]) == 0
+    assert json.loads(log.with_name("brief.json").read_text())["error"] == bad["error"]
+
+    saved = json.loads(log.with_name("results.json").read_text())
+    del saved["error"]  # Earlier versions saved only a message, as the first note.
+    log.with_name("results.json").write_text(json.dumps(saved | {"notes": ["no such luck"]}))
+    assert main(["report", bad["folder"]]) == 0
+    assert json.loads(log.with_name("brief.json").read_text())["error"]["code"] == "unclassified"
 
 
 @pytest.mark.parametrize(
@@ -385,7 +393,7 @@ def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
         ("exec $WEAKLINK list >&-", 254, "standard output is closed: "),
         ("mkdir gone; cd gone; rmdir ../gone; exec $WEAKLINK list", 254, "the folder that you are"),
         ("exec $WEAKLINK list >/dev/full", 255, "No space left on device\n"),
-        ("ulimit -n 10; exec $WEAKLINK run toy --driver live", 255, "note: only 10 files may be "),
+        ("ulimit -n 10; exec $WEAKLINK run toy --driver live", 255, "[open-file-limit]"),
     ],
     ids=["no output", "no folder", "no room", "no files"],
 )

@@ -21,7 +21,7 @@ def run(folder: Path, command: Sequence[str]) -> tuple[str, list[str]]:
     """Run a program alone in a world: its log, and the notes."""
     log = folder / "log"
     world = alone(log, command, environment=os.environ)
-    return log.read_text(), list(world.notes)
+    return log.read_text(), list(map(str, world.notes))
 
 
 def python(folder: Path, program: str) -> tuple[str, list[str]]:

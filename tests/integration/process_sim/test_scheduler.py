@@ -51,7 +51,7 @@ def orders(seed: int, depth: int, rounds: int) -> tuple[list[list[tuple[int, int
             if step + 1 < STEPS:
                 heapq.heappush(due, (at + 10 * US + schedule.step(actor, str), actor, step + 1))
         found.append(order)
-    return found, schedule.notes()
+    return found, list(map(str, schedule.notes()))
 
 
 @pytest.mark.parametrize("depth", RACES)
@@ -134,7 +134,7 @@ def test_a_search_finds_a_race_of_threads_and_its_choices_bring_it_back(tmp_path
     count, world = next(run for run in runs if run[0] < 20)
     again, same = counted(tmp_path, 99, choices=world.schedule.made)
     assert (again, same.fingerprint()) == (count, world.fingerprint())
-    assert any("a thread of n1 was held" in note for note in same.schedule.notes())
+    assert any("a thread of n1 was held" in note.message for note in same.schedule.notes())
     assert counted(tmp_path, 99, choices={})[0] == 20
 
 

@@ -142,7 +142,7 @@ def run(folder: Path, program: str, python: str = sys.executable) -> tuple[str, 
     folder.mkdir(exist_ok=True)
     command = [python, "-c", FIRST + program]
     world = alone(folder / "log", command, environment=os.environ, folder=str(folder))
-    return (folder / "log").read_text(), list(world.notes)
+    return (folder / "log").read_text(), list(map(str, world.notes))
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
