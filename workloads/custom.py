@@ -5,14 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any
 
 from weaklink.harness import generator as gen
 from weaklink.harness.contracts import op_templates
+from weaklink.harness.contracts.op_templates import OperationsOptions, parse_operations
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.plan import option_parsers
 from weaklink.workloads.register import Listening
 
 RATE = 20.0  # operations a second: those who work on them have to keep up
@@ -34,11 +33,9 @@ class Client:
             self._drawer.remember(event.f, event.value)
 
 
-def operations(*, nodes: Sequence[NodeId], rng: Random, **options: Any) -> Workload:
-    """Options: `operations`, requests by name, and the `service` that clients turn to. Raises
-    ValueError."""
-    option_parsers.known(options, ("operations", "service"))
-    kinds = op_templates.operations(options["operations"])
+def operations(options: OperationsOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """Build the workload of a plan's custom operations. Raises OptionErrors."""
+    kinds = parse_operations(options)
     client = Client(op_templates.Drawer(kinds, rng))
     return Workload(
         name="operations",

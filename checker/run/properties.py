@@ -13,10 +13,10 @@ from weaklink.harness.base.durations import show
 from weaklink.harness.contracts.checker import Budget, Result, Verdict
 from weaklink.harness.contracts.findings import Code
 from weaklink.harness.contracts.properties import (
-    IN_THE_END,
     LISTED,
     Broken,
-    Promise,
+    PropertyKind,
+    QueryProperty,
     Told,
     in_words,
 )
@@ -30,8 +30,8 @@ IDENTIFIES = 3  # operations that may share a value which tells who touched some
 class Kept:
     """The checker of one promise."""
 
-    def __init__(self, promise: Promise) -> None:
-        self.name = promise.sentence
+    def __init__(self, promise: QueryProperty) -> None:
+        self.name = promise.name
         self._promise = promise
 
     def check(self, history: History, budget: Budget) -> Result:
@@ -62,7 +62,7 @@ class Kept:
         for op in history.ops:
             if op.f != PROMISE or not isinstance(op.value, dict):
                 continue
-            if op.value.get("promise") != self._promise.sentence:
+            if op.value.get("promise") != self._promise.name:
                 continue
             while begun < len(begins) and begins[begun].invoke.time <= op.time:
                 asked = begins[begun].invoke
@@ -78,7 +78,7 @@ class Kept:
     ) -> Result:
         """The broken promise, with the operations that have to do with it, drawn."""
         at = int(line["at"])
-        is_late = self._promise.when == IN_THE_END
+        is_late = self._promise.kind is PropertyKind.EVENTUALLY
         when = f"still after {show(self._promise.within)}" if is_late else f"at {show(at)}"
         cause = f"{broken.words}, {when}"
         said = f'"{self.name}" is broken: {broken.words}'

@@ -3,7 +3,7 @@ system:
   command: [./journal, -listen, "{address}:{client}", -data, "{data}", "-bug=${BUG:-false}"]
   client:
     http:
-      read: {get: "/{key}", missing: 404}
+      read: {get: "/{key}", not_found_on: 404}
       write: {put: "/{key}", text: "{value}"}
   logs: {forbid: ["^panic:"]}
 driver: live

@@ -2,14 +2,14 @@ title: A small store answers correctly while its primary is killed and cut off
 system:
   command: [python3, docs/examples/kvd.py, --id, "{node}", --listen, "{address}:{client}",
     --peers, "{peers}", --data, "{data}", "--bug=${BUG:-}"]
-  ready: {log: serving, get: /health}
+  healthcheck: {log: serving, get: /health}
   role: {get: /status, name: role, names: {primary: leader, replica: follower}}
   timeout: 3s
   client:
     http:
-      read: {get: "/kv/{key}", value: value, missing: 404}
+      read: {get: "/kv/{key}", value_path: value, not_found_on: 404}
       write: {put: "/kv/{key}", json: {value: "{value}"}}
-      cas: {put: "/kv/{key}", json: {old: "{old}", value: "{new}"}, refused: 409}
+      cas: {put: "/kv/{key}", json: {old: "{old}", value: "{new}"}, fail_on: 409}
 driver: live
 workload: {name: register, keys: 3}
 nemesis:

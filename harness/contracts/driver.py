@@ -17,7 +17,7 @@ from weaklink.harness.base.notes import RunNote
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Nemesis, View
-from weaklink.harness.contracts.properties import Promise
+from weaklink.harness.contracts.properties import QueryProperty
 from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.system import System
@@ -74,12 +74,19 @@ class Steps(Protocol):
 
 
 class SystemSpec(Struct, frozen=True):
-    """A system by name, so that a node's process can build it again:
-    harness.runner.build.system(spec)."""
+    """A description of a system, from which another process can build it again.
+
+    Attributes:
+        name: The system's registered name, or "module:factory".
+        nodes: The number of nodes.
+        options: The system's options.
+        workload_options: The workload's options, for a system with `SupportsCustomOperations`.
+    """
 
     name: str
     nodes: int
     options: Mapping[str, Any] = {}
+    workload_options: Mapping[str, Any] = {}
 
 
 def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
@@ -135,7 +142,7 @@ class Setup(Struct, frozen=True):
     pipeline: int = 1
     costs: Costs = Costs()
     hosts: str | tuple[str, ...] = "local"
-    promises: Sequence[Promise] = ()
+    promises: Sequence[QueryProperty] = ()
     changed: Callable[[NodeId, Mapping[str, Any]], System] = unchanging
     moments: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None

@@ -27,7 +27,7 @@ from weaklink.harness.base.errors import WeaklinkError, raised_at
 from weaklink.harness.base.log import register_secret
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.properties import Promise
+from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientCore,
@@ -532,12 +532,20 @@ class SupportsSetupTasks(Protocol):
 class SupportsQueries(Protocol):
     """Execution of the queries in a plan's properties."""
 
-    def validate_query(self, promise: Promise, /) -> Iterable[str]:
-        """Return the reasons why a property's query cannot be executed, if there are any."""
+    def validate_query(self, query: ServiceRequest, placeholders: Collection[str], /) -> None:
+        """Check that a query can be executed.
+
+        Args:
+            query: The query of a property.
+            placeholders: The names of the placeholders that `run_query` will be given.
+
+        Raises:
+            OptionErrors: If it cannot, with paths relative to the query.
+        """
         ...
 
     async def run_query(
-        self, query: Mapping[str, Any], addresses: NodeAddresses, placeholders: Mapping[str, Any], /
+        self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any], /
     ) -> Any:
         """Execute a query, and return its result as JSON-compatible data.
 
@@ -548,6 +556,22 @@ class SupportsQueries(Protocol):
 
         Raises:
             Exception: Any exception means that the query could not be executed this time.
+        """
+        ...
+
+
+@runtime_checkable
+class SupportsCustomOperations(Protocol):
+    """Clients that the workload configures, through its options `operations` and `service`."""
+
+    def bind_workload(self, options: Mapping[str, Any], /) -> None:
+        """Configure the clients. Called once, before the system is used; may change its `nodes`.
+
+        Args:
+            options: The options of the plan's workload.
+
+        Raises:
+            OptionErrors: With paths relative to the workload.
         """
         ...
 

@@ -1,22 +1,32 @@
-"""Operations in a plan's own words: templates in which values are drawn anew for each operation.
+"""Custom operations: request templates whose values are drawn anew for each invocation.
 
-`{unique}` is a number that no other operation has, `{1..5}` one of these, `{red|green}` one of
-these words, and `{order.id}` what an earlier `order` had as its `id`, or was answered. A value is
-called as the field of JSON that it fills, or by a name that it is given: `{amount=1..100}`. The
-same word within one operation is the same value.
+`{unique}` is a number that no other invocation has, `{1..5}` is a number in that range,
+`{red|green}` is one of those words, and `{order.id}` is the `id` that an earlier `order` sent or
+captured. A value is named after the JSON field that it fills, unless the template names it:
+`{amount=1..100}`. Within one invocation, equal placeholders have equal values.
 """
 
 from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import (
+    KeyOrder,
+    OptionCode,
+    OptionError,
+    convert_options,
+    raise_errors,
+)
+from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.contracts.workload import WorkloadOptions
 
 UNIQUE = "unique"
 DRAWN = re.compile(
@@ -25,31 +35,52 @@ DRAWN = re.compile(
 REMEMBERED = 1_000  # operations of a kind that later ones may take a value of
 COUNT = "count"  # {order.count}: how many there were
 
+OperationName = Annotated[str, Meta(pattern=r"^[a-z][\w-]*$", title="a name such as order")]
 
-class Operation(Struct, frozen=True):
-    """A kind of operation: its `call` with plain names in braces, and by name what is drawn."""
+
+class OperationOptions(ServiceRequest):
+    """A custom operation: a request with placeholders such as `{unique}` or `{1..5}`.
+
+    Attributes:
+        weight: How often the operation is chosen, relative to the others.
+    """
+
+    weight: Annotated[float, Meta(gt=0)] = 1.0
+    key_order: KeyOrder = ()  # Values are named and drawn in the order in which they are written.
+
+
+class OperationsOptions(WorkloadOptions):
+    """Custom operations against the plan's own services. The plan's properties judge them.
+
+    Attributes:
+        operations: The operations, by name.
+    """
+
+    operations: Annotated[Mapping[OperationName, OperationOptions], Meta(min_length=1)]
+
+
+class OperationTemplate(Struct, frozen=True):
+    """A parsed custom operation.
+
+    Attributes:
+        name: The name of the operation, which is the `f` of its invocations.
+        request: The request, in which each generated value is a plain `{name}` placeholder.
+        draws: The expression that generates each value, by name.
+    """
 
     name: str
-    call: Any
+    request: OperationOptions
     draws: Mapping[str, str]
-    weight: float = 1.0
 
     @property
     def sources(self) -> frozenset[str]:
-        """The kinds of earlier operations that it needs one of."""
+        """The operations that must have succeeded before this one can be invoked."""
         return frozenset(word.partition(".")[0] for word in self.draws.values() if is_earlier(word))
 
     @property
     def fields(self) -> frozenset[str]:
-        """The names of what it has: what is drawn, and what is kept of its answer."""
-        return frozenset((*self.draws, *self.call.get("keep", ())))
-
-    def check(self, word: str, where: str) -> None:
-        """Raises ValueError for a word such as order.id whose field it does not have."""
-        name = word.partition(".")[2]
-        if name not in self.fields:
-            has = f"it has {', '.join(sorted(self.fields)) or 'none'}; `keep` adds to them"
-            raise ValueError(f"{where}: {{{word}}}: {self.name} has no {name!r}: {has}")
+        """The names of the generated and the captured values."""
+        return frozenset((*self.draws, *self.request.capture))
 
 
 def is_earlier(word: str) -> bool:
@@ -61,33 +92,53 @@ def is_earlier(word: str) -> bool:
     return "." in word and ".." not in word
 
 
-def operations(given: Mapping[str, Any]) -> dict[str, Operation]:
-    """The operations that a plan describes, by name. Raises ValueError."""
-    if not isinstance(given, Mapping) or not given:
-        raise ValueError(f"operations: expected requests by name, got {given!r}")
-    found = {name: _operation(name, call) for name, call in given.items()}
-    for name, one in found.items():
-        for source in sorted(one.sources - found.keys()):
-            hint = nearest(source, set(found))
-            raise ValueError(f"operations.{name}: there is no operation {source!r}: {hint}")
-        for word in filter(is_earlier, one.draws.values()):
-            found[word.partition(".")[0]].check(word, f"operations.{name}")
-    if all(one.sources for one in found.values()):
-        raise ValueError("operations: each waits for another one: none can be the first")
-    return found
+def custom_operations(workload_options: Mapping[str, Any]) -> dict[str, OperationTemplate]:
+    """Return the `operations` in the options of any workload. Raises OptionErrors."""
+    if "operations" not in workload_options:
+        return {}
+    data = {"operations": workload_options["operations"]}
+    return parse_operations(convert_options(OperationsOptions, data))
 
 
-def _operation(name: str, call: Any) -> Operation:
-    if not re.fullmatch(r"[a-z][\w-]*", str(name)):
-        raise ValueError(f"operations.{name}: expected a name such as order")
-    if not isinstance(call, Mapping):
-        raise ValueError(f"operations.{name}: expected a request such as {{post: /orders}}")
-    weight = call.get("weight", 1)
-    if isinstance(weight, bool) or not isinstance(weight, (int, float)) or weight <= 0:
-        raise ValueError(f"operations.{name}.weight: expected more than 0, got {weight!r}")
+def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]:
+    """Parse the templates of a workload's operations.
+
+    Raises:
+        OptionErrors: If an operation refers to an unknown operation or field, or if every
+            operation depends on another one.
+    """
+    templates = {name: _parse_operation(name, it) for name, it in options.operations.items()}
+    raise_errors(
+        error
+        for name, template in templates.items()
+        for reference in filter(is_earlier, template.draws.values())
+        for error in check_reference(("operations", name), reference, templates)
+    )
+    if all(template.sources for template in templates.values()):
+        message = "every operation uses a value of another one, so none can run first"
+        raise OptionError(("operations",), message, OptionCode.CONFLICT)
+    return templates
+
+
+def check_reference(
+    path: tuple[str | int, ...], reference: str, templates: Mapping[str, OperationTemplate]
+) -> Iterator[OptionError]:
+    """Yield an error if `reference`, such as "order.id", names an unknown operation or field."""
+    name, _, field = reference.partition(".")
+    if name not in templates:
+        message = f"there is no operation {name!r}: {nearest(name, set(templates))}"
+        yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+    elif field not in templates[name].fields:
+        known = ", ".join(sorted(templates[name].fields)) or "none"
+        message = f"{name} has no field {field!r}: it has {known}; use `capture` to add one"
+        yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+
+
+def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
     draws: dict[str, str] = {}
-    named = _named({key: part for key, part in call.items() if key != "weight"}, draws, "")
-    return Operation(name, named, draws, float(weight))
+    keys = options.key_order or options.__struct_fields__
+    named = {key: _named(getattr(options, key), draws, key) for key in keys}
+    return OperationTemplate(name, replace(options, **named), draws)
 
 
 def _named(template: Any, draws: dict[str, str], field: str) -> Any:
@@ -121,7 +172,7 @@ def _named(template: Any, draws: dict[str, str], field: str) -> Any:
 class Drawer:
     """Draws operations of these kinds, by their weights, and remembers what came of them."""
 
-    def __init__(self, kinds: Mapping[str, Operation], rng: Random) -> None:
+    def __init__(self, kinds: Mapping[str, OperationTemplate], rng: Random) -> None:
         self._kinds, self._rng = kinds, rng
         needed = frozenset().union(*(kind.sources for kind in kinds.values()))
         self._known: dict[str, deque[Mapping[str, Any]]] = {
@@ -132,7 +183,7 @@ class Drawer:
     def draw(self) -> tuple[str, dict[str, Any]]:
         """A kind of which all that it needs is there, and its values by name."""
         able = [k for k in self._kinds.values() if all(self._known[s] for s in k.sources)]
-        kind = self._rng.choices(able, [one.weight for one in able])[0]
+        kind = self._rng.choices(able, [one.request.weight for one in able])[0]
         earlier = {source: self._rng.choice(self._known[source]) for source in sorted(kind.sources)}
         self._unique += 1
         values = {name: self._value(word, earlier) for name, word in kind.draws.items()}

@@ -1,12 +1,12 @@
-"""Promises in a user's own words, each judged by the answers to its question.
+"""User-defined properties: named queries with an expected result.
 
-A question is asked while the run goes on (*always*), or when all faults are over, again and again
-until the promise holds (*in the end*). What was answered is in the history, as lines "promise", so
-that a history is judged again without asking anybody.
+An `always` query is evaluated during the run. An `eventually` query is polled after the last fault,
+until the property holds. The results are recorded in the history, so a history can be checked again
+without the system.
 
-What clients were told takes part: of `{order.id}` in `finds`, each that was answered ok has to be
-there, and one of which nobody knows may be. Orders that were refused, and what nobody ordered, say
-nothing about the promise.
+An expectation may refer to custom operations. With `contains_each: "{order.id}"`, the id of every
+acknowledged order must be in the result, and the id of an order with an unknown outcome may be.
+Rejected orders, and values that no order sent, are ignored.
 """
 
 from __future__ import annotations
@@ -15,73 +15,209 @@ import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from enum import StrEnum
+from math import inf
+from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, Nanos, duration
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import (
+    Duration,
+    OptionCode,
+    OptionError,
+    OptionPath,
+    Options,
+    collect_errors,
+    convert_options,
+    raise_errors,
+)
 from weaklink.harness.contracts.findings import Code
-from weaklink.harness.contracts.op_templates import COUNT, Operation
+from weaklink.harness.contracts.op_templates import COUNT, OperationTemplate, check_reference
+from weaklink.harness.contracts.requests import EXIT_STATUS, ServiceRequest, require_one_of
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.history.formatting import few
 
-ALWAYS, IN_THE_END, PYTHON = "always", "in the end", "python"
-ONCE, AT_LEAST, AT_MOST = "once", "at least once", "at most once"
-NOTHING, SOMETHING = "nothing", "something"
-EXIT = "exit"  # the `value` of a command that is to succeed: why it did not
-JUDGING = ("finds", "times", "within", "every")  # the words of a question that are not asked
-OF_OPERATION = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")
+FIELD_REFERENCE = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")  # {order.id}
 LISTED = 5
 
 
-class Promise(Struct, frozen=True):
-    """A promise: its `sentence`, `when` it has to hold, and the `question` as the plan has it.
+class PropertyKind(StrEnum):
+    """When and how a property is evaluated. Each value is a key of the property in a plan."""
 
-    `finds` is what has to be answered: nothing, something, a value, {"at least": 0}, or the field
-    of an operation ("{order.id}"), which is to be there so many `times`. A promise in the end is
-    asked for until it holds, or nothing has got better for `within` (ns); one that always holds,
-    each `every`.
-    What `python` judges is no question: a function is given the history.
+    ALWAYS = "always"
+    EVENTUALLY = "eventually"
+    PYTHON = "python"
 
-    `each` is the operation whose words the question has: then it is asked for each that was ok."""
 
-    sentence: str
-    when: str
-    question: Mapping[str, Any]
-    finds: Any = NOTHING
-    times: str = ONCE
+class Emptiness(StrEnum):
+    """The expectation that a result is empty, or that it is not."""
+
+    EMPTY = "empty"
+    NOT_EMPTY = "not_empty"
+
+
+class Occurrence(StrEnum):
+    """How often each value of `contains_each` must occur in the result."""
+
+    EXACTLY_ONCE = "exactly_once"
+    AT_LEAST_ONCE = "at_least_once"
+    AT_MOST_ONCE = "at_most_once"
+
+
+class ExpectRange(Options):
+    """The result is a number in a range.
+
+    Attributes:
+        min: The lowest allowed value.
+        max: The highest allowed value.
+    """
+
+    min: int | float | UnsetType = UNSET
+    max: int | float | UnsetType = UNSET
+
+    def contains(self, number: float) -> bool:
+        """Return whether a number is in the range."""
+        low = -inf if self.min is UNSET else self.min
+        high = inf if self.max is UNSET else self.max
+        return low <= number <= high
+
+    def describe(self) -> str:
+        """Describe the range for a message."""
+        bounds = (("at least", self.min), ("at most", self.max))
+        return " and ".join(f"{word} {it}" for word, it in bounds if it is not UNSET) or "a number"
+
+
+class ExpectEach(Options):
+    """The result is a list that contains a field of each acknowledged operation.
+
+    Attributes:
+        contains_each: The operation and its field, such as "{order.id}".
+    """
+
+    contains_each: Annotated[
+        str, Meta(pattern=f"^{FIELD_REFERENCE.pattern}$", title='a field such as "{order.id}"')
+    ]
+
+
+class ExpectEqual(Options):
+    """The result equals a value.
+
+    Attributes:
+        equals: The value. Use this form for a mapping, or for a keyword such as "empty".
+    """
+
+    equals: Any
+
+
+Expectation = (
+    Emptiness | ExpectRange | ExpectEach | ExpectEqual | str | int | float | bool | list[Any] | None
+)
+
+
+class PropertyQuery(ServiceRequest):
+    """A request and its expected result. It uses connections that faults do not affect.
+
+    Attributes:
+        expect: `empty`, `not_empty`, a value, a range such as `{min: 0}`, "{order.count}", or
+            `{contains_each: "{order.id}"}`. Without it, a `run` command must exit with 0.
+        occurs: How often each value of `contains_each` must occur.
+        within: For `eventually`: the property is violated after this time without progress.
+        every: For `always`: the interval between evaluations.
+    """
+
+    # This replaces the condition of a multi-request operation, which a query cannot have.
+    expect: Expectation | UnsetType = UNSET  # type: ignore[assignment]
+    occurs: Occurrence = Occurrence.EXACTLY_ONCE
+    within: Duration = 30 * SECOND
+    every: Duration = SECOND
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.expect is UNSET and not self.run:
+            message = "required, but missing; for example, `expect: empty` or `expect: 0`"
+            raise OptionError(("expect",), message, OptionCode.MISSING_KEY)
+
+
+class PropertyOptions(Options):
+    """A property that the system must satisfy. It has one of `always`, `eventually` and `python`.
+
+    Attributes:
+        name: A sentence that states the property. It is also the name of the property's checker.
+        always: A safety property. The query is evaluated during the run, and once at the end.
+        eventually: A liveness property. The query is polled after the last fault, until it holds.
+        python: A `module:function` that takes the history and describes a violation, if any.
+    """
+
+    name: Annotated[str, Meta(min_length=1)]
+    always: PropertyQuery | None = None
+    eventually: PropertyQuery | None = None
+    python: str | None = None
+
+    def __post_init__(self) -> None:
+        require_one_of(self, tuple(PropertyKind))
+        if self.python and not is_own(self.python):
+            raise OptionError(("python",), f"expected module:function, got {self.python!r}")
+
+
+class PythonProperty(Struct, frozen=True):
+    """A property that a user's `function` ("module:name") checks against the history."""
+
+    name: str
+    function: str
+
+
+class QueryProperty(Struct, frozen=True):
+    """A property that is checked against the results of a query.
+
+    Attributes:
+        name: The sentence that states the property.
+        kind: `ALWAYS` or `EVENTUALLY`.
+        query: The request. A field of an operation is a plain placeholder in it: `{id}`.
+        expect: The expected result.
+        occurs: How often each value of an `ExpectEach` must occur.
+        within: How long an `EVENTUALLY` property may go without progress, in nanoseconds.
+        every: The interval between evaluations of an `ALWAYS` property, in nanoseconds.
+        for_each: If not empty, the query is sent for each acknowledged operation of this name.
+    """
+
+    name: str
+    kind: PropertyKind
+    query: ServiceRequest
+    expect: Expectation = Emptiness.EMPTY
+    occurs: Occurrence = Occurrence.EXACTLY_ONCE
     within: Nanos = 30 * SECOND
     every: Nanos = SECOND
-    each: str = ""
+    for_each: str = ""
 
     def broken(self, answer: Any, told: Told) -> Broken | None:
-        """What is wrong with this answer, to whom clients had been `told` so much; None where the
-        promise holds."""
-        if self.each:
+        """Return how a result violates the property, or None if the property holds."""
+        if self.for_each:
             return self._of_each(answer, told)
-        if isinstance(self.finds, str) and (named := OF_OPERATION.fullmatch(self.finds)):
-            name, field = named.groups()
-            if field == COUNT:
-                return _counted(answer, told, name)
+        if isinstance(self.expect, ExpectEach):
+            name, _, field = self.expect.contains_each[1:-1].partition(".")
             return self._listed(answer, name, told.values(name, field))
-        return _compared(answer, self.finds)
+        if isinstance(self.expect, str) and (reference := FIELD_REFERENCE.fullmatch(self.expect)):
+            return _counted(answer, told, reference[1])
+        return _compared(answer, self.expect)
 
     def _of_each(self, answers: Any, told: Told) -> Broken | None:
         """Whether each operation's own question was answered as it should be."""
         wrong = []
         for words, answer in answers:
-            finds = _with(self.finds, self.each, words)
-            if one := _compared(answer, finds):
+            expect = _with(self.expect, self.for_each, words)
+            if one := _compared(answer, expect):
                 wrong.append((words, one))
         if not wrong:
             return None
         words, first = wrong[0]
-        who = f"{self.each} {in_words(words)}"
+        who = f"{self.for_each} {in_words(words)}"
         more = f" ({len(wrong):,} of {len(answers):,} in all)" if len(wrong) > 1 else ""
         touched = [value for words, _ in wrong for value in words.values()]
-        counted = f"{len(wrong):,} of {len(answers):,} acknowledged {_plural(self.each)} went wrong"
+        counted = (
+            f"{len(wrong):,} of {len(answers):,} acknowledged {_plural(self.for_each)} went wrong"
+        )
         return replace(
             first,
             words=f"{who}: {first.words}{more}",
@@ -96,15 +232,15 @@ class Promise(Struct, frozen=True):
         found = Counter(map(in_words, _items(answer)))
         missing = [value for value, is_sure in values.items() if is_sure and not found[value]]
         doubled = [value for value in values if found[value] > 1]
-        if missing and self.times != AT_MOST:
+        if missing and self.occurs is not Occurrence.AT_MOST_ONCE:
             of = sum(values.values())
             words = f"{len(missing):,} of {of:,} missing: {_few(missing)}"
-            fate = "lost" if self.when == IN_THE_END else "missing"
+            fate = "lost" if self.kind is PropertyKind.EVENTUALLY else "missing"
             counted = f"{len(missing):,} of {of:,} acknowledged {_plural(name)} {fate}"
             return Broken(
                 Code.PROPERTY_ITEMS_MISSING, words, missing, "missing", len(missing), counted
             )
-        if doubled and self.times != AT_LEAST:
+        if doubled and self.occurs is not Occurrence.AT_LEAST_ONCE:
             words = f"{len(doubled):,} found more than once: {_few(doubled)}"
             counted = f"{len(doubled):,} of {len(values):,} {_plural(name)} duplicated"
             return Broken(
@@ -166,28 +302,26 @@ class Told:
         return [values for values, sure in self._all.get(name, {}).values() if sure]
 
 
-def _compared(answer: Any, finds: Any) -> Broken | None:
-    """Whether an answer is the one to be found; a row or list with one value is that value."""
-    if finds == NOTHING or finds == SOMETHING:
+def _compared(answer: Any, expect: Expectation) -> Broken | None:
+    """Compare a result with an expectation. A row or a list with one value counts as that value."""
+    if isinstance(expect, Emptiness):
         is_empty = answer in (None, "", False, 0) or answer == [] or answer == {}
-        if is_empty == (finds == NOTHING):
+        if is_empty == (expect is Emptiness.EMPTY):
             return None
         cells = [cell for row in _rows(answer) for cell in row]
         if is_empty:
             return Broken(Code.PROPERTY_EMPTY, "nothing was found", cells)
         return Broken(Code.PROPERTY_NOT_EMPTY, f"found {_few(_rows(answer))}", cells)
     value = _single(answer)
-    if isinstance(finds, Mapping) and finds.keys() <= {"at least", "at most"}:
-        number = _number(value)
-        least, most = finds.get("at least", number), finds.get("at most", number)
-        if number is not None and least <= number <= most:
-            return None
-    elif in_words(value) == in_words(finds):
+    if isinstance(expect, ExpectRange):
+        wanted = expect.describe()
+        holds = (number := _number(value)) is not None and expect.contains(number)
+    else:
+        wanted = in_words(expect.equals if isinstance(expect, ExpectEqual) else expect)
+        holds = in_words(value) == wanted
+    if holds:
         return None
-    wanted = (
-        " and ".join(f"{k} {v}" for k, v in finds.items()) if isinstance(finds, Mapping) else ""
-    )
-    words = f"found {in_words(value)}, not {wanted or in_words(finds)}"
+    words = f"found {in_words(value)}, not {wanted}"
     return Broken(Code.PROPERTY_WRONG_VALUE, words, [value], found=in_words(value))
 
 
@@ -212,11 +346,12 @@ def _plural(name: str) -> str:
     return re.sub(r"(?<![aeiou])y$", "ie", name).removesuffix("s") + "s"
 
 
-def _with(finds: Any, name: str, words: Mapping[str, Any]) -> Any:
-    """What is to be found, with an operation's own values."""
-    if isinstance(finds, str) and (named := OF_OPERATION.fullmatch(finds)) and named[1] == name:
-        return words.get(named[2])
-    return finds
+def _with(expect: Expectation, name: str, words: Mapping[str, Any]) -> Expectation:
+    """Replace a reference to a field of the operation `name` with one invocation's value."""
+    reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
+    if reference and reference[1] == name:
+        return ExpectEqual(equals=words.get(reference[2]))
+    return expect
 
 
 def _single(answer: Any) -> Any:
@@ -268,87 +403,106 @@ def _few(values: Sequence[Any]) -> str:
     return few(shown, LISTED)
 
 
-# From a plan.
+Property = QueryProperty | PythonProperty
 
 
-def promises(given: Sequence[Mapping[str, Any]], kinds: Mapping[str, Operation]) -> list[Promise]:
-    """The promises that a plan makes, whose operations are of these kinds. Raises ValueError, which
-    begins with the promise's place in the list."""
-    made: list[Promise] = []
-    for place, one in enumerate(given):
-        try:
-            made.append(_promise(one, kinds))
-            if [it.sentence for it in made].count(made[-1].sentence) > 1:
-                raise ValueError(f"{made[-1].sentence}: there are two of this name")
-        except ValueError as error:
-            raise ValueError(f"{place}.{error}") from None
-    return made
+def parse_properties(
+    entries: Sequence[Mapping[str, Any]], operations: Mapping[str, OperationTemplate] | None
+) -> list[Property]:
+    """Validate and parse a plan's `properties`.
+
+    Args:
+        entries: The properties as the plan has them.
+        operations: The plan's custom operations. None if they are invalid; references to them are
+            not checked in that case.
+
+    Raises:
+        OptionErrors: With paths that start with the index of the property.
+    """
+    properties, errors = list[Property](), list[OptionError]()
+    for index, entry in enumerate(entries):
+        with collect_errors(errors, index):
+            properties.append(_parse_property(convert_options(PropertyOptions, entry), operations))
+        if "name" in entry and entry["name"] in [other.get("name") for other in entries[:index]]:
+            message = "another property has the same name"
+            errors.append(OptionError((index, "name"), message, OptionCode.DUPLICATE_KEY))
+    raise_errors(errors)
+    return properties
 
 
-def _promise(given: Mapping[str, Any], kinds: Mapping[str, Operation]) -> Promise:
-    example = "no order is charged twice: {always: {sql: ..., finds: nothing}}"
-    if len(given) != 1:
-        raise ValueError(f"expected a sentence and its question, such as `{example}`")
-    ((sentence, body),) = given.items()
-    if isinstance(body, Mapping) and body.keys() == {PYTHON}:
-        if not is_own(str(body[PYTHON])):
-            raise ValueError(f"{sentence}.{PYTHON}: expected module:function, got {body[PYTHON]!r}")
-        return Promise(str(sentence), PYTHON, body)
-    if (
-        not isinstance(body, Mapping)
-        or len(body) != 1
-        or next(iter(body)) not in (ALWAYS, IN_THE_END)
-    ):
-        near = nearest(
-            str(next(iter(body), "")) if isinstance(body, Mapping) else "", {ALWAYS, IN_THE_END}
-        )
-        raise ValueError(f"{sentence}: expected `always` or `in the end`: {near}")
-    ((when, asked),) = body.items()
-    where = f"{sentence}.{when}"
-    if not isinstance(asked, Mapping):
-        raise ValueError(f"{where}: expected a question such as {{sql: ..., finds: nothing}}")
-    question = {key: value for key, value in asked.items() if key not in JUDGING}
-    if "run" in question and "finds" not in asked:
-        question["value"] = EXIT
-    named = {match.groups() for match in OF_OPERATION.finditer(str(question))}
-    fields = {*named, *(match.groups() for match in OF_OPERATION.finditer(str(asked.get("finds"))))}
-    for name, field in sorted(fields):
-        if name not in kinds:
-            raise ValueError(f"{where}: there is no operation {name!r}: {nearest(name, [*kinds])}")
-        if field != COUNT:
-            kinds[name].check(f"{name}.{field}", where)
-    of = {name for name, _ in named}
-    if len(of) > 1 or (of and when == ALWAYS):
-        what = "one alone" if when == IN_THE_END else "`in the end` alone"
-        raise ValueError(f"{where}: words of operations can be asked about for {what}")
-    times = asked.get("times", ONCE)
-    if times not in (ONCE, AT_LEAST, AT_MOST):
-        raise ValueError(f"{where}.times: expected {ONCE}, {AT_LEAST} or {AT_MOST}, got {times!r}")
-    if "finds" not in asked and "run" not in question:
-        raise ValueError(f"{where}: what does it find? `finds: nothing`, or a value")
-    return Promise(
-        sentence=str(sentence),
-        when=when,
-        question=_plain(question),
-        finds=asked.get("finds", NOTHING),
-        times=times,
-        within=_time(where, asked, "within", 30 * SECOND),
-        every=_time(where, asked, "every", SECOND),
-        each=next(iter(of), ""),
+def _parse_property(
+    options: PropertyOptions, operations: Mapping[str, OperationTemplate] | None
+) -> Property:
+    query = options.always or options.eventually
+    if query is None:
+        assert options.python is not None
+        return PythonProperty(options.name, options.python)
+    kind = PropertyKind.ALWAYS if options.always else PropertyKind.EVENTUALLY
+    request = {key: getattr(query, key) for key in ServiceRequest.__struct_fields__}
+    del request["expect"]
+    if query.expect is UNSET:
+        request["value_path"] = EXIT_STATUS
+    parsed = QueryProperty(
+        name=options.name,
+        kind=kind,
+        query=ServiceRequest(**_strip_operation_names(request)),
+        expect=Emptiness.EMPTY if query.expect is UNSET else query.expect,
+        occurs=query.occurs,
+        within=query.within,
+        every=query.every,
+        for_each=next((name for _, name, _ in _find_references(request)), ""),
     )
+    raise_errors(_check_references(parsed, request, operations))
+    return parsed
 
 
-def _plain(question: Any) -> Any:
-    """A question in which the words of an operation have its own names: {id}, not {order.id}."""
-    if isinstance(question, Mapping):
-        return {key: _plain(part) for key, part in question.items()}
-    if isinstance(question, (list, tuple)):
-        return [_plain(part) for part in question]
-    return OF_OPERATION.sub(r"{\2}", question) if isinstance(question, str) else question
+def _check_references(
+    parsed: QueryProperty,
+    request: Mapping[str, Any],
+    operations: Mapping[str, OperationTemplate] | None,
+) -> Iterator[OptionError]:
+    """Yield the errors in a property's references to operations, such as `{order.id}`."""
+    kind, expect = parsed.kind.value, parsed.expect
+    in_request = [*_find_references(request, (kind,))]
+    for path, name, _ in in_request:
+        if parsed.kind is PropertyKind.ALWAYS:
+            message = "only an `eventually` query can refer to the fields of an operation"
+            yield OptionError(path, message, OptionCode.CONFLICT)
+        elif name != parsed.for_each:
+            message = f"a query can refer to only one operation, not {parsed.for_each} and {name}"
+            yield OptionError(path, message, OptionCode.CONFLICT)
+    path = (kind, "expect")
+    if isinstance(expect, ExpectEach) and parsed.for_each:
+        message = f"the query is sent for each {parsed.for_each}, so it must expect a single value"
+        yield OptionError(path, message, OptionCode.CONFLICT)
+    reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
+    if reference and reference[2] != COUNT and not parsed.for_each:
+        yield OptionError(path, f'expected {{contains_each: "{expect}"}}')
+    if operations is None:
+        return
+    expected = expect.contains_each if isinstance(expect, ExpectEach) else expect
+    for at, name, field in (*in_request, *_find_references(expected, path)):
+        if field != COUNT or name not in operations or isinstance(expect, ExpectEach):
+            yield from check_reference(at, f"{name}.{field}", operations)
 
 
-def _time(where: str, asked: Mapping[str, Any], name: str, default: Nanos) -> Nanos:
-    try:
-        return duration(asked[name]) if name in asked else default
-    except (ValueError, OverflowError, TypeError) as error:
-        raise ValueError(f"{where}.{name}: {error}") from None
+def _find_references(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str, str]]:
+    """Yield `(path, operation, field)` for each reference such as `{order.id}`."""
+    if isinstance(data, Mapping):
+        for key, value in data.items():
+            yield from _find_references(key, (*path, key))
+            yield from _find_references(value, (*path, key))
+    elif isinstance(data, list):
+        for index, value in enumerate(data):
+            yield from _find_references(value, (*path, index))
+    elif isinstance(data, str):
+        yield from ((path, name, field) for name, field in FIELD_REFERENCE.findall(data))
+
+
+def _strip_operation_names(data: Any) -> Any:
+    """Replace each `{order.id}` with `{id}`."""
+    if isinstance(data, Mapping):
+        return {key: _strip_operation_names(value) for key, value in data.items()}
+    if isinstance(data, list):
+        return [_strip_operation_names(value) for value in data]
+    return FIELD_REFERENCE.sub(r"{\2}", data) if isinstance(data, str) else data

@@ -36,7 +36,7 @@ SMALLEST = 2  # nodes that still have something to agree on
 FEW = (1, 2, 3, 5, 8, 13, 30)  # entries between two snapshots, and the like
 SELDOM = 10  # a threshold below this is reached anyway, or is no threshold
 NUDGE = 0.03  # the most by which a time of others' systems grows
-OURS = frozenset({"timeout", "wait"})  # how long we wait for a program, not it for anything
+OURS = frozenset({"timeout", "startup_timeout"})  # Time limits of the harness, not of the system.
 
 
 def drawable(settings: Settings) -> list[str]:
@@ -132,13 +132,12 @@ def _scaled(value: Value, by: float) -> Value:
 def count_nodes(settings: Settings, nodes: Value) -> bool:
     """Whether a setting may be a number of nodes, such as a quorum: it is small, and nothing else.
 
-    >>> count_nodes({"--faults": 1}, 3), count_nodes({"--tick": 1, "--port": 80, "api nodes": 3}, 3)
+    >>> count_nodes({"--faults": 1}, 3), count_nodes({"--tick": 1, "--port": 80}, 3)
     (True, False)
     """
     return any(
         isinstance(value, int) and 1 <= value <= int(nodes) and not time_of(name, value)
         for name, value in settings.items()
-        if own_name(name) != "nodes"
     )
 
 

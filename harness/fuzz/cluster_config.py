@@ -16,7 +16,7 @@ from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
 from weaklink.harness.plan.schema import SERVICES, Named, PinnedClients, Plan
-from weaklink.harness.plan.tunables import own_name
+from weaklink.harness.plan.tunables import REPLICAS, own_name
 from weaklink.harness.runner import build
 from weaklink.harness.runner.system_config import effective_system
 
@@ -44,9 +44,13 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     if not isinstance(system, ExternalSystem) and takes_any_nodes(plan):
         return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
     settings = build.settings_of(plan)
-    sizes = {name: size for name, size in settings.items() if own_name(name) == "nodes"}
+    is_services = effective_system(plan).name == SERVICES
+    sizes = {
+        name: it for name, it in settings.items() if is_services and own_name(name) == REPLICAS
+    }
+    others = {name: value for name, value in settings.items() if name not in sizes}
     if is_own(plan.system.name) or boundary_values.count_nodes(
-        settings, max([plan.nodes, *sizes.values()])
+        others, max([plan.nodes, *sizes.values()])
     ):
         return plan
     if not system.services:

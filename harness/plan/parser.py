@@ -34,8 +34,9 @@ PlanSource = Path | Mapping[str, Any]
 _DEFAULT_NODES = 3
 # Fields of properties and workloads that are needed to check a saved run again.
 _NEEDED_TO_CHECK = re.compile(
-    r"\.properties\..*\.(finds(\..+)?|times|within|every|python|at)$"
-    r"|\.workload(?!\.operations\.)|\.workload\.operations\.[^.]+\.(weight|at)$"
+    r"\.properties\.\d+\.(name|python)$"
+    r"|\.properties\.\d+\.(always|eventually)\.(expect(\..+)?|occurs|within|every|service)$"
+    r"|\.workload(?!\.operations\.)|\.workload\.operations\.[^.]+\.(weight|service)$"
 )
 
 
@@ -187,9 +188,9 @@ def nodes_of_services(services: Any) -> int:
     count = 0
     for one in services.values() if isinstance(services, Mapping) else ():
         inner = one if isinstance(one, Mapping) else {}
-        given = [inner, *(part for part in inner.values() if isinstance(part, Mapping))]
-        said = next((it["nodes"] for it in given if isinstance(it.get("nodes"), int)), 1)
-        count += 0 if inner.get("once") else said
+        replicas = inner.get("replicas")
+        if not inner.get("oneshot"):
+            count += replicas if isinstance(replicas, int) else 1
     return max(count, 1)
 
 

@@ -21,6 +21,7 @@ from weaklink.harness.base.errors import SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, format_path
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.plan.schema import IMPLIED_SYSTEMS, IMPLIED_WORKLOADS, PROGRAM, SERVICES
+from weaklink.harness.plan.tunables import setting_prefix
 from weaklink.harness.plan.yaml_source import Tree
 
 
@@ -50,12 +51,17 @@ class Rule(Struct, frozen=True, kw_only=True):
 
 
 class RenamedKey(Rule, frozen=True):
-    """The last key of `path` is now `new`. `convert` translates its scalar value, if given."""
+    """The last key of `path` is now `new`. `convert` translates its scalar value, if given.
+
+    The setting of the same name in `overrides` is renamed too, unless `is_setting` is false. A
+    program's own settings appear there under names that the user chose.
+    """
 
     scope: Scope
     path: str
     new: str
     convert: Callable[[Any], Any] | None = None
+    is_setting: bool = True
 
 
 class RenamedValue(Rule, frozen=True):
@@ -149,11 +155,13 @@ class Renamer:
         if scope is Scope.PLAN:
             yield _Component(system, root)
         elif scope is Scope.SERVICE:
-            yield from (_Component("", node, f"{key} ") for _, key, node in services)
+            yield from (_Component("", node, setting_prefix(str(key))) for _, key, node in services)
         elif scope is Scope.SYSTEM:
             yield from (_Component(system, node, "") for _, _, node in _select(root, "system"))
             for _, key, node in services:
-                yield from _service_parts(node, f"{key} ", node.child("command") is not None)
+                yield from _service_parts(
+                    node, setting_prefix(str(key)), node.child("command") is not None
+                )
             for to in filter(None, (fault.child("to") for fault in self._nodes(Scope.FAULT))):
                 yield from _service_parts(to, None, True) if services else [_Component(system, to)]
                 yield from _service_parts(to, None, False) if services else ()
@@ -190,7 +198,7 @@ class Renamer:
                 subject = "this option" if rule.value is None else f"`{rule.value}`"
                 self._fail(node, f"{subject} was removed; {rule.hint}", OptionCode.REMOVED_OPTION)
         settings, prefix = self._root.child("overrides"), component.setting_prefix
-        if isinstance(rule, RenamedKey) and settings and prefix is not None:
+        if isinstance(rule, RenamedKey) and rule.is_setting and settings and prefix is not None:
             if settings.child(prefix + rule.path):
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
 

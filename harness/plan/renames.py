@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from weaklink.harness.plan.application_renames import REQUEST_RENAMES, SYSTEM_RENAMES
 from weaklink.harness.plan.rename_rules import (
     RemovedOption,
     RenamedComponent,
@@ -143,4 +144,13 @@ _FAULTS: tuple[RenameRule, ...] = (
 )
 
 
-RENAMES = (*_TOP_LEVEL, *_DRIVERS, *_SYSTEMS, *_DATABASES, *_WORKLOADS, *_FAULTS)
+RENAMES = (
+    *SYSTEM_RENAMES,
+    *_TOP_LEVEL,
+    *_DRIVERS,
+    *_SYSTEMS,
+    *_DATABASES,
+    *_WORKLOADS,
+    *_FAULTS,
+    *REQUEST_RENAMES,
+)

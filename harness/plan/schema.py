@@ -390,7 +390,7 @@ class Plan(PlanDocument, dict=True):
     @property
     def property_names(self) -> set[str]:
         """The names of the plan's properties, which are also the names of their checks."""
-        return {str(name) for entry in self.properties for name in entry}
+        return {str(entry["name"]) for entry in self.properties if "name" in entry}
 
 
 def package_names(plan: Plan) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ Options = Mapping[str, Any]
 Defaults = Callable[[str], Options]  # the options that a system of this name takes
 Change = Callable[[str, Value], Value]
 
+REPLICAS = "replicas"  # The option of a service that sets its number of nodes.
 SCRIPTS = frozenset((".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar"))
 _WORDS = "\0"  # between those of a command
 _NAMED = re.compile(
@@ -70,6 +71,11 @@ def tuned(name: str, options: Options, defaults: Defaults, tune: Options) -> Opt
     {'command': ['./kv', '--batch', '2']}
     """
     return _changed(name, options, defaults, lambda setting, value: tune.get(setting, value))
+
+
+def setting_prefix(service: str) -> str:
+    """Return the text that precedes the names of a service's settings."""
+    return "" if service == DEFAULT_SERVICE else f"{service} "
 
 
 def own_name(name: str) -> str:
@@ -150,14 +156,16 @@ def _changed(
         return _NAMED.sub(named, whole)
 
     def service(called: str, given: Any) -> Any:
-        spec, its = {given: {}} if isinstance(given, str) else given, f"{called} "
-        its = "" if called == DEFAULT_SERVICE else its
+        spec, prefix = {given: {}} if isinstance(given, str) else given, setting_prefix(called)
         if "command" in spec:
-            return _changed(PROGRAM, spec, defaults, change, its)
-        return {
-            key: _changed(key, value or {}, defaults, change, its) if defaults(key) else value
+            return _changed(PROGRAM, spec, defaults, change, prefix)
+        changed = {
+            key: _changed(key, value or {}, defaults, change, prefix) if defaults(key) else value
             for key, value in spec.items()
         }
+        if type(spec.get(REPLICAS)) is int:
+            changed[REPLICAS] = change(prefix + REPLICAS, spec[REPLICAS])
+        return changed
 
     def option(key: str, value: Any) -> Any:
         if name == PROGRAM and key == "command" and isinstance(value, list | tuple):

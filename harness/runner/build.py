@@ -49,10 +49,15 @@ from weaklink.harness.contracts.driver import (
     select_driver,
 )
 from weaklink.harness.contracts.driver_kind import DriverCapabilities, DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsCustomOperations
 from weaklink.harness.contracts.nemesis import Nemesis
-from weaklink.harness.contracts.op_templates import operations
-from weaklink.harness.contracts.properties import PYTHON, Promise, promises
+from weaklink.harness.contracts.op_templates import custom_operations
+from weaklink.harness.contracts.properties import (
+    Property,
+    PythonProperty,
+    QueryProperty,
+    parse_properties,
+)
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
     StateMachineSystem,
@@ -115,12 +120,13 @@ class _Parts(Struct):
     own."""
 
     mistakes: list[tuple[str, str]] = []
+    codes: dict[str, OptionCode] = {}  # By field.
     nodes: tuple[NodeId, ...] = ()
     load: Workload | None = None
     system: System | None = None
     faults: list[Package] = []
     checkers: dict[str, Any] = {}
-    promises: list[Promise] = []
+    properties: list[Property] = []
 
     def attempt(self, field: str, make: Callable[[], T], options: Collection[str] = ()) -> T | None:
         """The part that `make` builds; None, and a mistake, where it cannot be built."""
@@ -128,6 +134,7 @@ class _Parts(Struct):
             return make()
         except OptionErrors as errors:
             self.mistakes += [(format_path(e.path), e.message) for e in errors.under(field).errors]
+            self.codes |= {format_path(e.path): e.code for e in errors.under(field).errors}
             return None
         except WeaklinkError as error:
             self.mistakes.append(_pointed(field, str(error), options))
@@ -160,7 +167,11 @@ def load_plan(
     if to_run:
         parsed.plan.built.append(parts)
     errors = [
-        OptionError(path_in_plan(parsed.plan, tuple(field.split("."))), what)
+        OptionError(
+            path_in_plan(parsed.plan, tuple(field.split("."))),
+            what,
+            parts.codes.get(field, OptionCode.INVALID_VALUE),
+        )
         for field, what in parts.mistakes
     ]
     return parsed.require_valid(errors)
@@ -196,7 +207,7 @@ def test(plan: Plan) -> Test:
             pipeline=parts.load.pipeline,
             costs=plan.service_times,
             hosts=plan.hosts,
-            promises=parts.promises,
+            promises=[it for it in parts.properties if isinstance(it, QueryProperty)],
             changed=partial(changed, asked),
             moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
             wrap_client=parts.load.for_system(built.supports).wrap,
@@ -245,12 +256,14 @@ def _parts(plan: Plan, *, to_run: bool) -> _Parts:
     built where the plan is about `to_run`."""
     parts, services = _Parts(), None
     parts.attempt("system", partial(log_rules, plan))
-    if (
-        effective_system(plan).name == SERVICES
-    ):  # which come first: they say what the workload's nodes are
-        options = {**effective_system(plan).options, **plan.workload.options}
-        services = parts.attempt("system", partial(system, spec(plan)), options)
-        if services is None:  # all else would say the same again
+    if effective_system(plan).name == SERVICES:  # Services determine the workload's nodes.
+        unbound = parts.attempt("system", lambda: _create_system(spec(plan)))
+        if unbound:
+            services = parts.attempt("workload", partial(_bind_workload, unbound, spec(plan)))
+        if services is None:  # Check only what does not depend on the services.
+            if not is_own(plan.workload.name):
+                parts.attempt("workload", partial(workload, plan, node_names(plan.nodes)))
+            _add_properties(plan, parts, unbound)
             return _blaming_tune(plan, parts, to_run=to_run)
     parts.nodes = services.nodes if services else _nodes(plan)
     if to_run or not is_own(plan.workload.name):
@@ -267,7 +280,7 @@ def _parts(plan: Plan, *, to_run: bool) -> _Parts:
     for place, name in enumerate(plan.checkers):
         if to_run and is_own(name):
             parts.checkers[name] = parts.attempt(f"checkers.{place}", partial(_own_checker, name))
-    _add_promises(plan, parts)
+    _add_properties(plan, parts, parts.system)
     parts.mistakes += validation.of_driver(plan, parts.system)
     parts.mistakes += validation.of_checks(plan, parts.load, parts.system)
     return _blaming_tune(plan, parts, to_run=to_run)
@@ -299,14 +312,15 @@ def _add_faults(
             parts.mistakes.append((field, what))
 
 
-def _add_promises(plan: Plan, parts: _Parts) -> None:
-    asked = plan.workload.options.get("operations")
-    try:
-        parts.promises = promises(plan.properties, operations(asked) if asked else {})
-        parts.mistakes += validation.of_promises(parts.promises, parts.system)
-    except ValueError as error:
-        way, _, what = str(error).partition(": ")
-        parts.mistakes.append((f"properties.{way}", what))
+def _add_properties(plan: Plan, parts: _Parts, built: System | None) -> None:
+    operations = None
+    with suppress(OptionErrors):  # They are reported for the workload.
+        operations = custom_operations(plan.workload.options)
+    parse = partial(parse_properties, plan.properties, operations)
+    parts.properties = parts.attempt("properties", parse) or []
+    if built and operations is not None:
+        check = partial(validation.check_queries, parts.properties, operations, built)
+        parts.attempt("properties", check)
 
 
 def _blaming_tune(plan: Plan, parts: _Parts, *, to_run: bool) -> _Parts:
@@ -359,6 +373,17 @@ def system(spec: SystemSpec, *, is_given: bool = False) -> System:
     An option `bug` plants one of the variants of the system's room. Raises UserError for a name
     that is not known, what is not marked as a system, or an option that it does not take.
     """
+    return _bind_workload(_create_system(spec, is_given=is_given), spec)
+
+
+def _bind_workload(built: System, spec: SystemSpec) -> System:
+    """Pass the workload's options to a system that uses them. Errors have paths in the workload."""
+    if isinstance(built, SupportsCustomOperations):
+        built.bind_workload(spec.workload_options)
+    return built
+
+
+def _create_system(spec: SystemSpec, *, is_given: bool = False) -> System:
     from weaklink.systems import BUGS, DATABASES, REGISTRY
 
     if "bug" in spec.options and spec.name in BUGS:
@@ -610,12 +635,10 @@ def spec(plan: Plan, load: Workload | None = None) -> SystemSpec:
     asked = load.system_options if load else {}
     effective = effective_system(plan)
     name, given = effective.name, effective.options
-    if name == SERVICES:
-        asked = {**asked, "workload": plan.workload.options}
     options = {**asked, **given}
     if plan.overrides:
         options = {**tuned(name, options, partial(_defaults, plan), plan.overrides)}
-    return SystemSpec(name, plan.nodes, options)
+    return SystemSpec(name, plan.nodes, options, plan.workload.options if name == SERVICES else {})
 
 
 def settings_of(plan: Plan, load: Workload | None = None) -> dict[str, Value]:
@@ -661,13 +684,16 @@ def _defaults(plan: Plan, name: str) -> Mapping[str, Any]:
 
 def changed(of: SystemSpec, node: NodeId, to: Mapping[str, Any]) -> System:
     """The system whose service with this node has these options, too. Raises what `system` does."""
+    from weaklink.systems import DATABASES
+
     options: Mapping[str, Any] = of.options
     service = next((s for s, n in system(of).services.items() if node in n), "")
     if service:
         there = options["services"][service]
         there = {there: {}} if isinstance(there, str) else there  # a database by its name alone
-        if service == DEFAULT_SERVICE and len(there) == 1 and to.keys().isdisjoint(there):
-            to = dict.fromkeys(there, to)  # The plan has a single database, not a service.
+        databases = there.keys() & DATABASES.keys()
+        if service == DEFAULT_SERVICE and databases and to.keys().isdisjoint(databases):
+            to = dict.fromkeys(databases, to)  # The plan has a single database, not a service.
         options = {**options, "services": {**options["services"], service: _over(there, to)}}
     return system(replace(of, options=options if service else _over(options, to)))
 
@@ -843,12 +869,12 @@ def _checkers(
     }
     if has_dumps:
         checkers["convergence"] = Convergence(nodes)
-    for promise in parts.promises:
-        checkers[promise.sentence] = Kept(promise)
-        if promise.when == PYTHON:
-            function = promise.question[PYTHON]
-            judge = _own(f"promise {promise.sentence!r}", function) if to_run else None
-            checkers[promise.sentence] = Judged(promise.sentence, judge)
+    for it in parts.properties:
+        if isinstance(it, PythonProperty):
+            function = _own(f"property {it.name!r}", it.function) if to_run else None
+            checkers[it.name] = Judged(it.name, function)
+        else:
+            checkers[it.name] = Kept(it)
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults-applied"] = Faults(kinds, must=plan.thresholds.all_faults_applied)
     # Where nobody is told whose disk was lost, most may have lost theirs: then it is right to stop.

@@ -26,6 +26,7 @@ from weaklink.harness.plan.schema import (
     Named,
     Plan,
 )
+from weaklink.harness.plan.tunables import REPLICAS
 from weaklink.systems import DATABASES
 
 
@@ -42,8 +43,7 @@ def effective_system(plan: Plan) -> Named:
         options = _without(options, path)
     if not runs_as_service(plan):
         return Named(name, options)
-    options = {**options, "nodes": plan.nodes}
-    service = options if name == PROGRAM else {name: options}
+    service = {**(options if name == PROGRAM else {name: options}), REPLICAS: plan.nodes}
     return Named(SERVICES, {"services": {DEFAULT_SERVICE: service}})
 
 
@@ -52,7 +52,7 @@ def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
     if not runs_as_service(plan) or path[:3] != ("system", "services", DEFAULT_SERVICE):
         return path
     inner = path[4:] if path[3:4] == (plan.system.name,) else path[3:]
-    return ("nodes",) if inner == ("nodes",) else ("system", *inner)
+    return ("nodes",) if inner == (REPLICAS,) else ("system", *inner)
 
 
 def log_rules(plan: Plan) -> Logs:
@@ -80,10 +80,8 @@ def _log_sections(system: Named) -> Iterator[tuple[tuple[str, ...], Any]]:
         return
     holders: list[tuple[tuple[str, ...], Any]] = [((), system.options)]
     services = system.options.get("services")
-    for name, service in services.items() if isinstance(services, Mapping) else ():
-        holders.append((("services", name), service))
-        if isinstance(service, Mapping) and "command" not in service:  # A database, under its key.
-            holders += [(("services", name, k), v) for k, v in service.items() if k in DATABASES]
+    if isinstance(services, Mapping):
+        holders += [(("services", name), service) for name, service in services.items()]
     for path, holder in holders:
         if isinstance(holder, Mapping) and "logs" in holder:
             yield (*path, "logs"), holder["logs"]

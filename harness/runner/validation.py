@@ -12,7 +12,13 @@ from difflib import get_close_matches
 
 from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.errors import nearest
-from weaklink.harness.base.options import format_path
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    collect_errors,
+    format_path,
+    raise_errors,
+)
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import select_driver
@@ -33,7 +39,8 @@ from weaklink.harness.contracts.nemesis import (
     history_name,
     kind_of,
 )
-from weaklink.harness.contracts.properties import PYTHON, Promise
+from weaklink.harness.contracts.op_templates import OperationTemplate
+from weaklink.harness.contracts.properties import Property, QueryProperty
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
@@ -226,16 +233,23 @@ def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> M
             yield there, f"{word!r} cuts nothing: there is nobody on the other side"
 
 
-def of_promises(promises: Sequence[Promise], system: System | None) -> Mistakes:
-    """Questions of promises that nobody can answer."""
-    for place, promise in enumerate(promises):
-        if promise.when == PYTHON:
+def check_queries(
+    properties: Sequence[Property], operations: Mapping[str, OperationTemplate], system: System
+) -> None:
+    """Raise OptionErrors for the properties whose queries the system cannot answer."""
+    errors: list[OptionError] = []
+    for index, it in enumerate(properties):
+        if not isinstance(it, QueryProperty):
             continue
         if isinstance(system, SupportsQueries):
-            field = f"properties.{place}.{promise.sentence}.{promise.when}"
-            yield from ((field, what) for what in system.validate_query(promise))
-        elif system:
-            yield f"properties.{place}", f"{system.name!r} cannot be asked: that takes programs"
+            with collect_errors(errors, index, it.kind.value):
+                system.validate_query(
+                    it.query, operations[it.for_each].fields if it.for_each else ()
+                )
+        else:
+            message = f"{system.name} cannot answer queries; only programs and databases can"
+            errors.append(OptionError((index,), message, OptionCode.UNSUPPORTED))
+    raise_errors(errors)
 
 
 def of_driver(plan: Plan, system: System | None) -> Mistakes:

@@ -5,10 +5,10 @@ system:
   command: [beanstalkd, -l, "{address}", -p, "{client}", -b, "{data}", -f0]
   client:
     text:
-      enqueue: {send: "put 0 0 60 {size}\n{value}", answer: "INSERTED {id}"}
+      enqueue: {send: "put 0 0 60 {size}\n{value}", response: "INSERTED {id}"}
       dequeue:
-        - {send: reserve-with-timeout 0, answer: "RESERVED {id} {size}\n{value}", missing: TIMED_OUT}
-        - {send: "delete {id}", answer: DELETED}
+        - {send: reserve-with-timeout 0, response: "RESERVED {id} {size}\n{value}", not_found_on: TIMED_OUT}
+        - {send: "delete {id}", response: DELETED}
 driver: live
 nodes: 1
 workload: {name: queue, put_ratio: 0.7}

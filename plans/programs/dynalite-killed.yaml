@@ -4,7 +4,7 @@ description: >
 system:
   command: [dynalite, --host, "{address}", --port, "{client}", --path, "{data}"]
   timeout: 3s
-  after:
+  post_start:
     post: /
     headers: {X-Amz-Target: DynamoDB_20120810.CreateTable}
     json: {TableName: registers, AttributeDefinitions: [{AttributeName: k, AttributeType: S}],
@@ -19,8 +19,8 @@ system:
         post: /
         headers: {X-Amz-Target: DynamoDB_20120810.GetItem}
         json: {TableName: registers, Key: {k: {S: "k{key}"}}, ConsistentRead: true}
-        value: "Item.v.B:base64"
-        missing: 200
+        value_path: "Item.v.B:base64"
+        not_found_on: 200
       write:
         post: /
         headers: {X-Amz-Target: DynamoDB_20120810.PutItem}

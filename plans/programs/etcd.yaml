@@ -7,13 +7,13 @@ system:
     --listen-client-urls, "http://{address}:{client}", --advertise-client-urls, "http://{address}:{public_client}",
     --listen-peer-urls, "http://{address}:{peer}", --initial-advertise-peer-urls, "http://{address}:{public_peer}"]
   ports: [client, peer]
-  member: "{node}=http://{address}:{peer}"
-  ready: {get: /health}
+  peer_format: "{node}=http://{address}:{peer}"
+  healthcheck: {get: /health}
   client:
     http:
-      read: {get: "/v2/keys/k{key}?quorum=true", value: node.value, missing: 404}
+      read: {get: "/v2/keys/k{key}?quorum=true", value_path: node.value, not_found_on: 404}
       write: {put: "/v2/keys/k{key}?value={value}"}
-      cas: {put: "/v2/keys/k{key}?prevValue={old}&value={new}", refused: [404, 412]}
+      cas: {put: "/v2/keys/k{key}?prevValue={old}&value={new}", fail_on: [404, 412]}
 driver: live
 workload: register
 nemesis:

@@ -8,7 +8,7 @@ system:
   timeout: 3s
   client:
     http:
-      read: {get: "/kv/{key}", value: value}
+      read: {get: "/kv/{key}", value_path: value}
       write: {put: "/kv/{key}", json: {value: "{value}"}}
 driver: live
 nodes: 1

@@ -3,11 +3,11 @@ description: >
   The same as memcached-killed, where it is only paused: no client reads an old value.
 system:
   command: [memcached, -l, "{address}", -p, "{client}"]
-  refuses_root: true
+  run_as_non_root: true
   client:
     text:
-      read: {send: "get k{key}", answer: "VALUE k{key} {flags} {size}\n{value}\nEND", missing: END}
-      write: {send: "set k{key} 0 0 {size}\n{value}", answer: STORED}
+      read: {send: "get k{key}", response: "VALUE k{key} {flags} {size}\n{value}\nEND", not_found_on: END}
+      write: {send: "set k{key} 0 0 {size}\n{value}", response: STORED}
 driver: live
 nodes: 1
 workload: {name: register, keys: 3}

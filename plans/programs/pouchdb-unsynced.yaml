@@ -5,13 +5,13 @@ description: >
 system:
   command: [pouchdb-server, --host, "{address}", --port, "{client}", --dir, "{data}"]
   timeout: 3s
-  after: {put: /r}
+  post_start: {put: /r}
   client:
     http:
-      read: {get: "/r/k{key}", value: value, missing: 404}
+      read: {get: "/r/k{key}", value_path: value, not_found_on: 404}
       write:
-        - {get: "/r/k{key}", keep: {rev: _rev}, missing: [200, 404]}
-        - {put: "/r/k{key}", json: {value: "{value}", _rev: "{rev}"}, refused: 409}
+        - {get: "/r/k{key}", capture: {rev: _rev}, not_found_on: [200, 404]}
+        - {put: "/r/k{key}", json: {value: "{value}", _rev: "{rev}"}, fail_on: 409}
 driver: live
 nodes: 1
 workload: {name: register, keys: 3}

@@ -32,7 +32,7 @@ system:
 
       ThreadingHTTPServer((address, int(port)), Store).serve_forever()
   ports: [client, peer]
-  member: "{address}:{peer}"
+  peer_format: "{address}:{peer}"
   client:
     http:
       read: {get: "/{key}"}

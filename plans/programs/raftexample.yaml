@@ -6,10 +6,10 @@ description: >
 system:
   command: [raftexample, --id, "{number}", --cluster, "{members}", --port, "{client}"]
   ports: [client, peer]
-  member: http://{address}:{peer}
+  peer_format: http://{address}:{peer}
   client:
     http:
-      read: {get: "/k{key}", missing: 404}
+      read: {get: "/k{key}", not_found_on: 404}
       write: {put: "/k{key}", text: "{value}"}
   dump: {get: /k1}
 driver: live

@@ -7,11 +7,11 @@ system:
     --cluster-enabled, "yes", --cluster-port, "{bus}", --cluster-node-timeout, "1000",
     --repl-diskless-sync-delay, "0"]
   ports: [client, bus]
-  member: "{address}:{client}"
-  after: [redis-cli, --cluster, create, "{each_member}", --cluster-replicas, "1", --cluster-yes]
+  peer_format: "{address}:{client}"
+  post_start: [redis-cli, --cluster, create, "{each_member}", --cluster-replicas, "1", --cluster-yes]
   client:
     redis: {read: [GET, "k{key}"], write: [SET, "k{key}", "{value}"]}
-    follow: true                  # to the master that has the key
+    follow_redirects: true                  # to the master that has the key
 driver: live
 nodes: 6
 workload: {name: register, keys: 12}

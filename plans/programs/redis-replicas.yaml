@@ -5,7 +5,7 @@ description: >
 system:
   command: [sh, -c, "[ {number} = 1 ] || set -- --replicaof {n1}; exec redis-server --port {client} --dir {data}
     --bind {address} --protected-mode no --appendonly yes --replica-announce-port {public_client} $@"]
-  member: "{address} {client}"
+  peer_format: "{address} {client}"
   client:
     redis:
       read: [GET, "k{key}"]

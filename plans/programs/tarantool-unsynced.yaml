@@ -20,8 +20,8 @@ system:
       end)
   client:
     text:
-      read: {send: "{key}", answer: "is {value}", missing: none}
-      write: {send: "{key} {value}", answer: "is {value}"}
+      read: {send: "{key}", response: "is {value}", not_found_on: none}
+      write: {send: "{key} {value}", response: "is {value}"}
 driver: live
 nodes: 1
 workload: {name: register, keys: 3}

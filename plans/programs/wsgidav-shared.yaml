@@ -7,7 +7,7 @@ system:
   timeout: 3s
   client:
     http:
-      read: {get: "/{key}", missing: 404}
+      read: {get: "/{key}", not_found_on: 404}
       write: {put: "/{key}", text: "{value}"}
 driver: live
 nodes: 1

@@ -16,14 +16,14 @@ system:
           def note(id):
               time.sleep(2)
               redis.from_url(os.environ["CELERY_BROKER_URL"]).zincrby("done", 1, id)
-      nodes: 2
+      replicas: 2
       restart: always
 workload:
   operations:
-    job: {run: [celery, -b, "{queue}", call, note, -a, '["{unique}"]'], at: worker}
+    job: {run: [celery, -b, "{queue}", call, note, -a, '["{unique}"]'], service: worker}
 properties:
-  - each job that was accepted is done:
-      in the end: {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}"}
+  - name: each job that was accepted is done
+    eventually: {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}}
 expect: {each job that was accepted is done: invalid}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live

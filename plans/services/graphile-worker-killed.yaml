@@ -5,7 +5,7 @@ description: >
 system:
   services:
     db: {postgres: {setup: "create table done (id text)"}}
-    schema: {command: [graphile-worker, -c, "{db}", --schema-only], once: true}
+    schema: {command: [graphile-worker, -c, "{db}", --schema-only], oneshot: true}
     worker:
       command: [graphile-worker, -c, "{db}", --jobs, "10"]
       files:
@@ -14,17 +14,17 @@ system:
             await new Promise(done => setTimeout(done, 500))
             await query("insert into done values ($1)", [job.id])
           }
-      nodes: 2
+      replicas: 2
       restart: always
       depends_on: schema
 workload:
   operations:
     job: {sql: "select graphile_worker.add_job('note', '{\"id\": \"{unique}\"}')"}
 properties:
-  - each job that was accepted is done:
-      in the end: {sql: select id from done, finds: "{job.unique}"}
-  - no job is done twice:
-      always: {sql: select id from done group by id having count(*) > 1, finds: nothing}
+  - name: each job that was accepted is done
+    eventually: {sql: select id from done, expect: {contains_each: "{job.unique}"}}
+  - name: no job is done twice
+    always: {sql: select id from done group by id having count(*) > 1, expect: empty}
 expect: {each job that was accepted is done: invalid}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live

@@ -7,7 +7,7 @@ system:
     db: {postgres: {setup: "create table done (id text)"}}
     schema: &app
       command: [procrastinate, schema, --apply]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}", PROCRASTINATE_APP: tasks.app, PYTHONPATH: .}
       files:
         tasks.py: |
@@ -17,8 +17,8 @@ system:
           async def note(id):
               await asyncio.sleep(0.5)
               await app.connector.execute_query_async("insert into done values (%(id)s)", id=id)
-    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "10"], once: false,
-      depends_on: schema, restart: always, nodes: 2}
+    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "10"], oneshot: false,
+      depends_on: schema, restart: always, replicas: 2}
 workload:
   operations:
     job:
@@ -26,8 +26,8 @@ workload:
         insert into procrastinate_jobs (queue_name, task_name, args)
         values ('default', 'note', '{"id": "{unique}"}')
 properties:
-  - each job that was accepted is done:
-      in the end: {sql: select id from done, finds: "{job.unique}"}
+  - name: each job that was accepted is done
+    eventually: {sql: select id from done, expect: {contains_each: "{job.unique}"}}
 expect: {each job that was accepted is done: invalid}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live

@@ -5,7 +5,7 @@ system:
     db: {postgres: {setup: "create table done (id text)"}}
     schema: &app
       command: [procrastinate, schema, --apply]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}", PROCRASTINATE_APP: tasks.app, PYTHONPATH: .}
       files:
         tasks.py: |
@@ -20,8 +20,8 @@ system:
           async def again(context, timestamp):
               for job in await app.job_manager.get_stalled_jobs():
                   await app.job_manager.retry_job(job)
-    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "10"], once: false,
-      depends_on: schema, restart: always, nodes: 2}
+    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "10"], oneshot: false,
+      depends_on: schema, restart: always, replicas: 2}
 workload:
   operations:
     job:
@@ -29,8 +29,8 @@ workload:
         insert into procrastinate_jobs (queue_name, task_name, args)
         values ('default', 'note', '{"id": "{unique}"}')
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {sql: select id from done, finds: "{job.unique}", times: at least once, within: 90s}
+  - name: each job that was accepted is done
+    eventually:
+      {sql: select id from done, expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 90s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live

@@ -14,16 +14,16 @@ system:
           def note(id):
               time.sleep(2)
               rq.get_current_job().connection.zincrby("done", 1, id)
-      nodes: 3
+      replicas: 3
       restart: always
 workload:
   operations:
-    job: {run: [rq, enqueue, --quiet, tasks.note, "{unique}"], at: worker}
+    job: {run: [rq, enqueue, --quiet, tasks.note, "{unique}"], service: worker}
 properties:
-  - each job that was accepted is done:
-      in the end: {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}"}
-  - no job is done twice:
-      always: {redis: [ZRANGEBYSCORE, done, 2, +inf], finds: nothing}
+  - name: each job that was accepted is done
+    eventually: {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}}
+  - name: no job is done twice
+    always: {redis: [ZRANGEBYSCORE, done, 2, +inf], expect: empty}
 expect: {each job that was accepted is done: invalid}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live

@@ -15,15 +15,15 @@ system:
           def note(id):
               time.sleep(2)
               rq.get_current_job().connection.zincrby("done", 1, id)
-      nodes: 3
+      replicas: 3
       restart: always
 workload:
   operations:
-    job: {run: [rq, enqueue, --quiet, --retry-max, "9", tasks.note, "{unique}"], at: worker}
+    job: {run: [rq, enqueue, --quiet, --retry-max, "9", tasks.note, "{unique}"], service: worker}
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}", times: at least once, within: 120s}
+  - name: each job that was accepted is done
+    eventually:
+      {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 120s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live
 rate: 2

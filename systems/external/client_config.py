@@ -1,58 +1,97 @@
-"""How a plan's clients ask a program: by HTTP, by Redis' protocol, in SQL, by lines of text, or
-through a client that is a program itself, in any language.
-"""
+"""The `client` option of a program: which protocol clients use, and their requests."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Annotated, Any
 
-from msgspec import Struct
+from msgspec import Meta, field, json
 
+from weaklink.harness.base.options import OptionCode, OptionError, Options, raise_errors
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.systems.external.clients.http import ByHttp, Http
+from weaklink.harness.contracts.requests import Command, HttpRequest, require_one_of
+from weaklink.systems.external.clients.http import ByHttp, check_http_requests
 from weaklink.systems.external.clients.jsonl_process import ByLines
 from weaklink.systems.external.clients.outcome import Heard, Way
 from weaklink.systems.external.clients.redis import ByRedis
-from weaklink.systems.external.clients.sql import BySql
-from weaklink.systems.external.clients.text_protocol import ByText, Text
-from weaklink.systems.external.placeholders import Command
+from weaklink.systems.external.clients.sql import BySql, SqlClientOptions, check_statements
+from weaklink.systems.external.clients.template import ClientOperation, check_placeholders, example
+from weaklink.systems.external.clients.text_protocol import ByText, TextRequest, check_text_requests
+
+_NOT_EMPTY = Meta(min_length=1)
+HttpRequests = HttpRequest | Annotated[list[HttpRequest], _NOT_EMPTY]
+TextRequests = TextRequest | Annotated[list[TextRequest], _NOT_EMPTY]
 
 
-class Asking(Struct, frozen=True, forbid_unknown_fields=True):
-    """One of these: requests by operation (`http`), words of Redis' commands by operation
-    (`redis`), lines of `text` by operation, statements of `sql` by operation, or the `command` of a
-    client that gets and answers lines of JSON and `does` these operations.
+class ClientOptions(Options):
+    """How clients perform operations: one of `http`, `redis`, `text`, `sql` and `command`.
 
-    `headers` are those of all requests. With `follow` clients go on to the node that another one
-    sends them to: true for redirects, or the way to its name or address in an answer of JSON."""
+    Attributes:
+        http: The HTTP request of each operation, or a list of requests.
+        redis: The Redis command of each operation.
+        text: The request of each operation in a line-based protocol, or a list of requests.
+        sql: The SQL statements of each operation, and how to connect.
+        command: A client program. It reads each operation as a line of JSON, and writes the result
+            as another.
+        operations: The operations that the `command` client supports.
+        headers: Headers for all HTTP requests.
+        follow_redirects: With true, follow HTTP redirects and Redis MOVED replies. A string is also
+            the path to the leader's name or address in a JSON error response.
+    """
 
-    http: dict[str, Http | list[Http]] | None = None
-    redis: dict[str, list[Any]] | None = None
-    text: dict[str, Text | list[Text]] | None = None
-    sql: dict[str, str | list[str]] | None = None
+    http: dict[ClientOperation, HttpRequests] | None = None
+    redis: dict[ClientOperation, Annotated[list[Any], _NOT_EMPTY]] | None = None
+    text: dict[ClientOperation, TextRequests] | None = None
+    sql: SqlClientOptions | None = None
     command: Command | None = None
-    does: list[str] = []
-    headers: dict[str, str] = {}
-    follow: bool | str = False
+    operations: list[ClientOperation] = field(default_factory=list)
+    headers: Mapping[str, str] = {}
+    follow_redirects: bool | str = False
+
+    def __post_init__(self) -> None:
+        require_one_of(self, ("http", "redis", "text", "sql", "command"))
+        raise_errors(self._check_requests())
+
+    def _check_requests(self) -> Iterator[OptionError]:
+        for f, http in (self.http or {}).items():
+            yield from check_http_requests(("http", f), http, example(f))
+        for f, command in (self.redis or {}).items():
+            yield from check_placeholders(("redis", f), command, example(f))
+        for f, text in (self.text or {}).items():
+            yield from check_text_requests(("text", f), text, f)
+        for f, statements in self.sql.statements.items() if self.sql else ():
+            yield from check_statements(("sql", f), statements, example(f))
+        yield from check_placeholders(("command",), self.command, ("node", "address", "client"))
+        if self.command and not self.operations:
+            message = "required for a `command` client; for example, [read, write]"
+            yield OptionError(("operations",), message, OptionCode.MISSING_KEY)
+        for name, value in self.headers.items():
+            yield from check_placeholders(("headers", name), value, ())
 
 
-def asking(spec: Asking, find: Callable[[str], NodeAddress | None] = lambda name: None) -> Way:
-    """The way that a plan asks for; `find` gives the node of a name or address. Raises
-    ValueError."""
-    ways = ("http", "redis", "text", "sql", "command")
-    given = [name for name in ways if getattr(spec, name)]
-    if len(given) != 1:
-        what = f"expected one of {', '.join(ways)}, got {' and '.join(given) or 'none'}"
-        raise ValueError(f"client: {what}")
-    return Heard(_way(spec, find))
+def client_factory(
+    options: ClientOptions, find: Callable[[str], NodeAddress | None] = lambda name: None
+) -> Way:
+    """Return the factory of the clients that `options` describes.
+
+    Args:
+        options: The program's `client` option.
+        find: Returns the address of the node that has a given name or address, to follow redirects.
+    """
+    if options.http:
+        return Heard(ByHttp(options.http, options.headers, options.follow_redirects, find))
+    if options.redis:
+        return Heard(ByRedis(options.redis, bool(options.follow_redirects), find))
+    if options.text:
+        return Heard(ByText(options.text))
+    if options.sql:
+        return Heard(BySql(options.sql, find))
+    return Heard(ByLines(options.command or [], options.operations))
 
 
-def _way(spec: Asking, find: Callable[[str], NodeAddress | None]) -> Way:
-    if spec.http:
-        return ByHttp(spec.http, spec.headers, spec.follow, find)
-    if spec.redis:
-        return ByRedis(spec.redis, bool(spec.follow), find)
-    if spec.text:
-        return ByText(spec.text)
-    return BySql(spec.sql, find) if spec.sql else ByLines(spec.command or [], spec.does)
+def keyless_operations(options: ClientOptions) -> frozenset[str]:
+    """Return the operations whose requests do not contain `{key}`."""
+    statements = options.sql.statements if options.sql else {}
+    requests = options.http or options.redis or options.text or statements
+    return frozenset(f for f in requests if not re.search(rb"\{key\b", json.encode(requests[f])))

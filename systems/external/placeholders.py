@@ -13,7 +13,6 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external.clients.template import words_at, written
 
 Words = Mapping[str, Any]
-Command = list[str | int]  # as a plan has it. No fractions: YAML would make 1.1 of 1.10
 EACH = re.compile(r"\{(each_peer|each_member)\}")
 
 
@@ -48,6 +47,11 @@ class Names:
             self._at |= {place.at(port): place.name for port in place.ports}
         return self.words[me.name]
 
+    def placeholders(self, example: NodeAddress) -> list[str]:
+        """Return the names that `learn` defines for nodes with the same ports as `example`."""
+        names = Names(self._nodes, "", "")
+        return [*self.others, *names.learn(example, dict.fromkeys(self._nodes, example), "")]
+
     def called(self, name: str) -> NodeId:
         """The node that a program calls so: by an address of whichever of its ports, or by its
         name.
@@ -62,30 +66,22 @@ class Names:
         return self._at.get(address.replace("localhost", "127.0.0.1"), name)
 
     def _written(self, place: NodeAddress) -> str:
-        return written_in("member", self._member, self._own(place))
+        return written(self._member, self._own(place))
 
     def _own(self, place: NodeAddress) -> Words:
         return {"node": place.name, "number": self._nodes.index(place.name) + 1, **words_at(place)}
 
 
-def arguments(field: str, command: Sequence[str | int], words: Words) -> list[str]:
+def arguments(command: Sequence[str | int], words: Words) -> list[str]:
     """A command with its words; an argument with {each_peer} or {each_member} is there once for
-    each. Raises ValueError with the field.
+    each.
 
-    >>> arguments("command", ["x", "--join={each_peer}"], {"each_peer": ["n2:1", "n3:1"]})
+    >>> arguments(["x", "--join={each_peer}"], {"each_peer": ["n2:1", "n3:1"]})
     ['x', '--join=n2:1', '--join=n3:1']
     """
     found = []
     for argument in map(str, command):
         each = next((name for name in EACH.findall(argument) if name in words), "")
         some = [{**words, each: text} for text in words[each]] if each else [words]
-        found += [written_in(field, argument, one) for one in some]
+        found += [written(argument, one) for one in some]
     return found
-
-
-def written_in(field: str, template: str, words: Words) -> str:
-    """A text of the plan with its words. Raises ValueError with the field."""
-    try:
-        return written(template, words)
-    except ValueError as error:
-        raise ValueError(f"{field}: {error}") from None

@@ -1,33 +1,36 @@
-"""Any program under test, without a line of Python: its command, and what a client asks it, stand
-in the plan (docs/your-store.md).
+"""The system `program`: any program, described entirely by the plan (docs/reference/programs.md).
 
-Texts in braces are filled in. For a node: `{node}` (n1), `{number}` (1), `{data}` (its folder,
-which outlives a kill), `{address}`, and by its name each port where it is to listen (`{client}`).
-Others reach it at `{public_client}` and so on, where relays are that can cut links. `{peers}` are
-the others as it reaches them, `{members}` all of them, each written like `member` and joined by
-`separator`; one alone has its own name, `{n1}`. An argument with `{each_peer}` or `{each_member}`
-is there once for each. For an operation: `{key}`, `{value}`, and of a compare-and-set `{old}` and
-`{new}`. Double braces are for a text that is no word: `{{key}}`.
+Strings in its options may contain placeholders. A node has `{node}` (n1), `{number}` (1), `{data}`
+(a directory that survives a kill), `{address}`, and the name of each port that it must listen on
+(`{client}`). Other nodes reach it at `{public_client}` and so on, where a relay can cut the link.
+`{peers}` lists the other nodes and `{members}` all nodes, each written as `peer_format` and joined
+by `peer_separator`; `{n1}` is a single node. An argument that contains `{each_peer}` or
+`{each_member}` is repeated for each node. Double braces escape a placeholder: `{{key}}`.
 """
 
 from __future__ import annotations
 
 import re
 import shutil
-import signal
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import count, pairwise
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Any
 
 import httpx
 import msgspec
-from msgspec import Meta, Struct
 
-from weaklink.harness.base.durations import SECOND, interval
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, nearest
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    Options,
+    dump_options,
+    raise_errors,
+)
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
@@ -45,232 +48,157 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
 )
 from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.requests import Command, HttpRequest
 from weaklink.harness.drivers.live.hosts.probe import modules
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.tunables import SCRIPTS
 from weaklink.systems.external.bootstrap import Forming, run
-from weaklink.systems.external.client_config import Asking, asking
-from weaklink.systems.external.clients.http import Http
+from weaklink.systems.external.client_config import client_factory, keyless_operations
+from weaklink.systems.external.clients.http import check_http_requests, render_request
 from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.clients.sql import BySql
-from weaklink.systems.external.clients.template import picked, words_at, written
-from weaklink.systems.external.clients.text_protocol import Text
-from weaklink.systems.external.placeholders import Command, Names, arguments, written_in
+from weaklink.systems.external.clients.template import check_placeholders, picked, words_at, written
+from weaklink.systems.external.placeholders import Names, arguments
+from weaklink.systems.external.program_options import HealthcheckOptions, ProgramOptions
 
-CLIENT = "client"  # the port to which clients come
-PORT_UNTOLD = "nothing tells a node where to listen: write {client} where it takes its port"
-
-
-class Roles(Struct, frozen=True, forbid_unknown_fields=True):
-    """Where a node says who it is: `get` gives JSON, in which `name` is the way to its role and
-    `epoch` to its term; `names` has our words for the program's: {primary: leader}. Where it says
-    who leads instead, that is {"{node}": leader}: any other is a follower."""
-
-    get: str
-    name: str = ""
-    epoch: str = ""
-    names: dict[str, str] = {}
-
-
-class Get(Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to a node."""
-
-    get: str
-
-
-class Ready(Struct, frozen=True, forbid_unknown_fields=True):
-    """A node is ready once its log says `log` and `get` is answered with a status below 300, or
-    without `get`, once it takes connections; one whose clients speak SQL, once they can log in."""
-
-    get: str = ""
-    log: str = ""
-
-
-class Spec(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a plan says of a program."""
-
-    command: Command
-    client: Asking | None
-    ports: list[str]
-    files: dict[str, str]
-    environment: dict[str, str]
-    member: str
-    separator: str
-    first: str
-    join: Http | Command | None
-    after: Http | Command | None
-    backup: Command
-    restore: Command
-    ready: Ready
-    role: Roles | None
-    dump: Get | None
-    reach: list[Annotated[str, Meta(pattern=r"^[^:\s]+:\d{1,5}$")]]
-    url: str
-    restart: Literal["always", "no"] | bool
+# A node listens on its ports only if one of these tells it their numbers.
+_PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
+_PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
+_FIRST_PORT = 7000
 
 
 class Program(ExternalSystem):
-    """Nodes that `command` starts. Clients come to the one of the `ports` that is called `client`;
-    `client` says what they ask. `timeout` is an operation's, `wait` how long the nodes may take
-    until they are ready.
+    """Nodes that a command starts, with clients whose requests the plan describes.
 
-    A node that ends by itself has failed, unless `restart: always` says that something starts it
-    again where it is used. `url` is what other services know a node by ({api}).
+    Args:
+        nodes: The number of nodes, or their names.
+        options: The program's description.
+        service_placeholders: For a program that is one of several services, the placeholders of all
+            services. Such a program needs no clients, and need not listen on a port.
 
-    The others start once `first` is ready. `join` is a request or a command that makes each of the
-    others a member, `after` one that is made once, when all nodes are up; both are tried until they
-    succeed. `backup` is the command that saves what a node has to the file {backup}, `restore` that
-    which makes each node's {data} of it."""
-
-    alone = True  # no other service stands beside it: then clients have to be able to ask it
+    Raises:
+        OptionErrors: If the options refer to unknown placeholders or nodes.
+    """
 
     def __init__(
         self,
-        nodes: int = 3,
-        *,
-        command: Any = None,
-        client: Any = None,
-        ports: Any = (CLIENT,),
-        files: Any = None,
-        environment: Any = None,
-        member: str = "{node}={address}:{client}",
-        separator: str = ",",
-        first: str = "",
-        join: Any = None,
-        after: Any = None,
-        backup: Any = (),
-        restore: Any = (),
-        stop_signal: str = "SIGTERM",
-        ready: Any = None,
-        role: Any = None,
-        dump: Any = None,
-        reach: Any = (),
-        url: Any = "http://{address}:{client}",
-        restart: Any = "no",
-        refuses_root: bool = False,
-        timeout: str | float = "1s",
-        wait: str | float = "30s",
+        nodes: int | Sequence[NodeId],
+        options: ProgramOptions,
+        service_placeholders: Mapping[str, str] | None = None,
     ) -> None:
-        given = {key: value for key, value in locals().items() if key in Spec.__struct_fields__}
-        given |= {"files": files or {}, "environment": environment or {}, "ready": ready or {}}
         super().__init__(nodes)
-        operation_timeout, startup_timeout_s = interval(timeout), interval(wait) / SECOND
-        try:
-            spec = msgspec.convert(given, Spec)
-        except msgspec.ValidationError as error:
-            raise ValueError(_mistake(str(error), given)) from None
-        self._spec = spec
-        asked_by = spec.client or Asking()
-        self._ask = asking(asked_by, self._find) if spec.client or self.alone else None
+        self._options, client = options, options.client
+        self._files, self._environment = options.files or {}, options.environment or {}
+        self._healthcheck = options.healthcheck or HealthcheckOptions()
+        self._clients = client_factory(client, self._find) if client else None
+        self._sql = BySql(client.sql) if client and client.sql else None
         self._forming = Forming()
         self._places: dict[NodeId, NodeAddress] = {}  # where nodes listen
         self._reach: NodeAddresses = {}  # where clients reach them
         self._members: set[NodeId] = set()
-        self._sql = BySql(asked_by.sql) if asked_by.sql else None
-        self.supports = self._ask.supports if self._ask else frozenset()
-        asked = asked_by.http or asked_by.redis or asked_by.text or asked_by.sql or {}
-        keyless = frozenset(
-            f
-            for f in self.supports & asked.keys()
-            if not re.search(rb"\{key\b", msgspec.json.encode(asked[f]))
-        )
-        words = [str(word) for word in spec.command]
-        texts = (*words, *spec.files.values(), *spec.environment.values())
-        is_told = any(re.search(r"\{(client|members|each_member|n\d+)\}", text) for text in texts)
-        port_numbers = dict(zip(spec.ports, count(7000), strict=False))
-        if len(port_numbers) < len(spec.ports) or CLIENT not in port_numbers:
-            raise ValueError(f"ports: expected different names, {CLIENT!r} among them")
-        if not is_told and not self.alone:
-            port_numbers, member = {}, "{node}"  # a worker, to whom nobody connects
-        self._names = Names(self.nodes, member, separator)
-        self.roles = frozenset(spec.role.names.values() if spec.role else ())
-        ready_log_pattern = written_in("ready.log", spec.ready.log, {})
-        # Nodes can only go by addresses if each is told the one that others know it by.
-        told = re.search(rb"\{(public_\w+|members|each_member)\}", msgspec.json.encode(spec))
-        peer_aliases = told is None or bool(re.search(r"\{(node|number)\}", spec.member))
-        if stop_signal not in signal.Signals.__members__:
-            signals = {*signal.Signals.__members__}
-            raise ValueError(f"stop_signal: {stop_signal!r}: {nearest(stop_signal, signals)}")
-        if not words:
-            raise ValueError("command: expected a program and its arguments")
-        self._command = _located(words, spec.files)
+
+        words = [str(word) for word in options.command]
+        texts = (*words, *self._files.values(), *self._environment.values())
+        listens = any(map(_PORT_PLACEHOLDER.search, texts))
+        is_worker = not listens and service_placeholders is not None
+        ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
+        self._peer_format = "{node}" if is_worker else options.peer_format
+        self._names = Names(self.nodes, self._peer_format, options.peer_separator)
+        self._names.others = service_placeholders or {}
+        errors = [*self._check_placeholders(ports), *self._check_nodes()]
+        if service_placeholders is None:
+            errors += _check_standalone(options, listens=listens)
+        raise_errors(errors)
+
+        self._command = _located(words, self._files)
+        self._missing = _find_missing_script(words, self._files)
         self.name = _name_of(words, self._command)
-        script = next((word for word in words[1:] if not word.startswith("-")), "")
-        is_here = script in spec.files or _is_file(script)
-        self._missing = script if Path(script).suffix in SCRIPTS and not is_here else ""
-        if first and first not in self.nodes:
-            raise ValueError(f"first: there is no node {first!r}")
+        self.supports = self._clients.supports if self._clients else frozenset()
+        self.roles = frozenset(options.role.names.values() if options.role else ())
+        self._declare_settings(ports)
+
+    def _declare_settings(self, ports: Mapping[str, int]) -> None:
+        options = self._options
+        # Nodes can be identified by address only if each is told the address that its peers use.
+        knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
+        peers_have_names = re.search(r"\{(node|number)\}", options.peer_format)
         self.capabilities = ExternalCapabilities(
             reads_anywhere=True,
             supports_relays=True,  # Nodes learn their peers' addresses from the command.
-            supports_peer_aliases=peer_aliases,
+            supports_peer_aliases=bool(peers_have_names or not knows_address),
             has_terms=True,
             simulation=SimulationSupport.PYTHON,
         )
         self.node_settings = NodeSettings(
             requirements=(HostRequirement(self._command[0]),),
-            ports=port_numbers,
-            bootstrap_node=first or (self.nodes[0] if join else ""),
-            ready_log_pattern=ready_log_pattern,
-            startup_timeout_s=startup_timeout_s,
-            stop_signal=stop_signal,
-            restart_on_exit=spec.restart in ("always", True),
-            run_as_non_root=refuses_root or self._sql is not None,  # SQL servers refuse root.
+            ports=ports,
+            bootstrap_node=options.bootstrap_node or (self.nodes[0] if options.join else ""),
+            ready_log_pattern=written(self._healthcheck.log, {}),
+            startup_timeout_s=options.startup_timeout / SECOND,
+            stop_signal=options.stop_signal,
+            restart_on_exit=options.restart in ("always", True),
+            run_as_non_root=options.run_as_non_root or bool(self._sql),  # SQL servers refuse root.
             share_localhost=True,
-            host_services=tuple(spec.reach),
+            host_services=tuple(options.host_services),
         )
         self.client_settings = ClientSettings(
             library=self._sql.library if self._sql else None,
-            read_operations=self._ask.reads if self._ask else frozenset(),
-            keyless_operations=keyless,
-            timeout=operation_timeout,
-            slow_start=asked_by.command is not None,
+            read_operations=self._clients.reads if self._clients else frozenset(),
+            keyless_operations=keyless_operations(options.client)
+            if options.client
+            else frozenset(),
+            timeout=options.timeout,
+            slow_start=bool(options.client and options.client.command),
         )
-        self._try_words()
-        if not is_told and self.alone:
-            raise ValueError(f"command: {PORT_UNTOLD}")
+
+    def _check_placeholders(self, ports: Mapping[str, int]) -> Iterator[OptionError]:
+        """Yield an error for each placeholder that is unknown where it is used."""
+        options = self._options
+        example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
+        address = [*words_at(example)]
+        yield from check_placeholders(("peer_format",), self._peer_format, [*address, "number"])
+        yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
+        if ports:
+            yield from check_placeholders(("url",), options.url, address)
+        if options.client and options.client.sql:
+            for error in check_placeholders((), options.client.sql.url, address):
+                message = f"{error.message}. To send all clients to n1, add `node: n1`"
+                yield OptionError(("client", "sql", "url"), message, error.code)
+
+        known = self._names.placeholders(example)
+        yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known)
+        for key in ("command", "files", "environment", "join", "post_start", "role", "dump"):
+            value = getattr(options, key)
+            if isinstance(value, HttpRequest):
+                yield from check_http_requests((key,), value, known)
+            else:
+                data = dump_options(value) if isinstance(value, Options) else value
+                yield from check_placeholders((key,), data, known)
+        yield from check_placeholders(("backup",), options.backup, [*known, "backup"])
+        yield from check_placeholders(("restore",), options.restore, [*known, "backup"])
+
+    def _check_nodes(self) -> Iterator[OptionError]:
+        named = {
+            ("bootstrap_node",): self._options.bootstrap_node,
+            ("client", "sql", "node"): self._sql.node if self._sql else "",
+        }
+        for path, node in named.items():
+            if node and node not in self.nodes:
+                message = f"there is no node {node!r}: {nearest(node, self.nodes)}"
+                yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+
+    def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
+        """Set the placeholders of all services, as the node that is launched next sees them."""
+        self._names.others = placeholders
 
     def implements(self, protocol: type) -> bool:
         """Return whether a protocol is available; some need a section in the plan."""
         configured: dict[type, object] = {
-            SupportsBackup: self._spec.backup and self._spec.restore,
-            SupportsRoles: self._spec.role,
-            SupportsStateDump: self._spec.dump,
+            SupportsBackup: self._options.backup and self._options.restore,
+            SupportsRoles: self._options.role,
+            SupportsStateDump: self._options.dump,
         }
         return super().implements(protocol) and bool(configured.get(protocol, True))
-
-    def _try_words(self) -> None:
-        """Raises ValueError for a word that is not known, with its place."""
-        spec, first = self._spec, self.nodes[0]
-        example = NodeAddress(first, "127.0.0.1", self.node_settings.ports)
-        self.launch(example, dict.fromkeys(self.nodes, example), "")
-        words = self._names.words[first]
-        texts = {"ready.get": [spec.ready.get], "dump.get": [spec.dump.get if spec.dump else ""]}
-        if spec.role:
-            texts["role"] = [spec.role.get, spec.role.name, spec.role.epoch, *spec.role.names]
-        for field, some in texts.items():
-            for text in some:
-                written_in(field, text, words)
-        if self._sql:
-            try:
-                self._sql.url(example)
-            except ValueError as error:
-                hint = "To send all clients to n1, write `node: n1` beside it"
-                raise ValueError(f"client.sql.url: {error}. {hint}") from None
-            if self._sql.node not in ("", *self.nodes):
-                raise ValueError(f"client.sql.node: there is no node {self._sql.node!r}")
-        for name, text in self._headers.items():
-            written_in(f"client.headers.{name}", text, {})
-        for name, deed in (("join", spec.join), ("after", spec.after)):
-            if isinstance(deed, Http):
-                try:
-                    deed.sent(words)
-                except ValueError as error:
-                    raise ValueError(f"{name}: {error}") from None
-            else:
-                arguments(name, deed or [], words)
-        for make in (self.backup, self.restore):
-            make(example, dict.fromkeys(self.nodes, example), "", "")
 
     def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
         """The command with this node's words; the same each time. Raises InfrastructureError where
@@ -281,35 +209,31 @@ class Program(ExternalSystem):
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=self._missing,
             )
-        words, spec = self._names.learn(me, places, folder), self._spec
+        words = self._names.learn(me, places, folder)
         self._places[me.name] = me
 
-        def filled_in(field: str, texts: Mapping[str, str]) -> dict[str, str]:
-            return {
-                written_in(field, name, words): written_in(f"{field}.{name}", text, words)
-                for name, text in texts.items()
-            }
+        def filled_in(texts: Mapping[str, str]) -> dict[str, str]:
+            return {written(name, words): written(text, words) for name, text in texts.items()}
 
-        command = tuple(arguments("command", self._command, words))
+        command = tuple(arguments(self._command, words))
         found = modules(command) if folder else {}  # a plan that is only read runs nothing
-        environment = found | filled_in("environment", spec.environment)
-        return LaunchSpec(command, filled_in("files", spec.files), environment)
+        environment = found | filled_in(self._environment)
+        return LaunchSpec(command, filled_in(self._files), environment)
 
     def backup(
         self, me: NodeAddress, places: NodeAddresses, folder: str, file: str
     ) -> Sequence[str]:
         """The plan's own command."""
-        return self._about_backup("backup", self._spec.backup, me, places, folder, file)
+        return self._about_backup(self._options.backup, me, places, folder, file)
 
     def restore(
         self, me: NodeAddress, places: NodeAddresses, folder: str, file: str
     ) -> Sequence[str]:
         """The plan's own command."""
-        return self._about_backup("restore", self._spec.restore, me, places, folder, file)
+        return self._about_backup(self._options.restore, me, places, folder, file)
 
     def _about_backup(
         self,
-        name: str,
         command: Command,
         me: NodeAddress,
         places: NodeAddresses,
@@ -317,43 +241,45 @@ class Program(ExternalSystem):
         file: str,
     ) -> Sequence[str]:
         words = {**self._names.learn(me, places, folder), "backup": file}
-        return arguments(name, _located(command), words)
+        return arguments(_located(command), words)
 
     async def ready(self, me: NodeAddress) -> bool:
         """Whether it answers as the plan says, and is a member of the cluster. The last one to be
         up has what all need made."""
-        spec = self._spec
-        if spec.ready.get:
-            await self._get(me, spec.ready.get)
+        options = self._options
+        if self._healthcheck.get:
+            await self._get(me, self._healthcheck.get)
         if me.name != self.node_settings.bootstrap_node and not await self._has_done(
-            "join", spec.join, me
+            "join", options.join, me
         ):
             return False
         is_asked = self._sql and self._sql.node in ("", me.name)
-        if self._sql and is_asked and not spec.after:  # which may be what makes its user
+        if self._sql and is_asked and not options.post_start:  # which may be what makes its user
             await self._sql.log_in(me)
         self._members.add(me.name)
         if len(self._members) < len(self.nodes):
             return True
-        if not await self._has_done("after", spec.after, me):
+        if not await self._has_done("post_start", options.post_start, me):
             return False
         setup = self._sql and partial(
             self._sql.prepare, self._places[self._sql.node or self.nodes[0]]
         )
         return not setup or await self._forming.done("client.sql.setup", setup)
 
-    async def _has_done(self, name: str, deed: Http | Command | None, me: NodeAddress) -> bool:
+    async def _has_done(
+        self, name: str, deed: HttpRequest | Command | None, me: NodeAddress
+    ) -> bool:
         """Whether this has been done for a node, if there is anything to do."""
         if not deed:
             return True
-        if isinstance(deed, Http):
+        if isinstance(deed, HttpRequest):
             return await self._forming.done(f"{name} {me.name}", partial(self._request, me, deed))
-        command = arguments(name, _located(deed), self._names.words[me.name])
+        command = arguments(_located(deed), self._names.words[me.name])
         return await self._forming.done(f"{name} {me.name}", partial(run, command))
 
     async def role(self, me: NodeAddress) -> Role | None:
         """What the node says it is."""
-        role = self._spec.role
+        role = self._options.role
         if role is None:
             return None
         words = self._names.words[me.name]
@@ -366,7 +292,7 @@ class Program(ExternalSystem):
 
     async def dump(self, me: NodeAddress) -> Any:
         """What the node says that it holds."""
-        return await self._get(me, self._spec.dump.get) if self._spec.dump else None
+        return await self._get(me, self._options.dump.get) if self._options.dump else None
 
     async def open_client(
         self,
@@ -379,69 +305,56 @@ class Program(ExternalSystem):
     ) -> ExternalClient:
         """A client that asks as the plan says."""
         self._reach = places
-        assert self._ask is not None
-        return await self._ask.open(places[node])
+        assert self._clients is not None
+        return await self._clients.open(places[node])
 
     def url(self, place: NodeAddress) -> str:
         """What other services know a node by."""
-        return written_in("url", self._spec.url, words_at(place))
+        return written(self._options.url, words_at(place))
 
     @property
     def _headers(self) -> Mapping[str, str]:
-        return self._spec.client.headers if self._spec.client else {}
+        return self._options.client.headers if self._options.client else {}
 
     def _find(self, name: str) -> NodeAddress | None:
         """Where clients reach the node that a program calls so."""
         return self._reach.get(self._names.called(name))
 
     async def _get(self, me: NodeAddress, path: str) -> Any:
-        answer = await self._request(me, Http(get=path))
+        answer = await self._request(me, HttpRequest(get=path))
         return answer.json() if answer.content.strip()[:1] in (b"{", b"[") else answer.text
 
-    async def _request(self, me: NodeAddress, what: Http) -> httpx.Response:
+    async def _request(self, me: NodeAddress, what: HttpRequest) -> httpx.Response:
         """The answer to a request with a node's words; raises httpx.HTTPError for a refusal."""
         place = self._places.get(what.node, me)
         async with Connection(place, limit=1.0, headers=self._headers) as http:
-            answer = await http.request(**what.sent(self._names.words[me.name]))
-            if not what.is_expected(answer.status_code):
+            answer = await http.request(**render_request(what, self._names.words[me.name]))
+            if not what.handles(answer.status_code):
                 answer.raise_for_status()
             return answer
 
 
-KEYS: Mapping[str, type[Struct]] = {  # what may stand where
-    "client": Asking,
-    "client.http": Http,
-    "client.text": Text,
-    "ready": Ready,
-    "role": Roles,
-    "join": Http,
-    "after": Http,
-    "dump": Get,
-}
+def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
+    """Yield the reasons why clients could not use a program that is the whole system."""
+    if options.client is None:
+        message = "required, but missing; it describes the requests of the workload's operations"
+        yield OptionError(("client",), message, OptionCode.MISSING_KEY)
+    if not listens:
+        message = "nothing tells a node where to listen: write {client} where it takes its port"
+        yield OptionError(("command",), message)
 
 
-def _mistake(error: str, given: Any) -> str:
-    """msgspec's words on what is wrong, with the place first, and the key that was meant."""
-    what, _, where = error.partition(" - at `$.")
-    if unknown := re.search("unknown field `(.+)`", what):
-        for way in _ways(given, unknown[1]):
-            known = KEYS.get(".".join(way.split(".")[:2]))
-            if known and unknown[1] not in known.__struct_fields__:
-                hint = nearest(unknown[1], set(known.__struct_fields__))
-                return f"{way}: unknown key {unknown[1]!r}: {hint}"
-    return f"{where.rstrip('`')}: {what}" if where else what
+def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
+    """Return the script that an interpreter is to run if it does not exist, or else "".
 
-
-def _ways(given: Any, key: str, way: str = "") -> Iterator[str]:
-    """Where this key stands, at any depth: msgspec does not name all of the way."""
-    if isinstance(given, dict):
-        if key in given:
-            yield way
-        for name, part in given.items():
-            yield from _ways(part, key, f"{way}.{name}" if way else name)
-    elif isinstance(given, list):
-        for part in given:
-            yield from _ways(part, key, way)
+    >>> _find_missing_script(["python3", "-u", "no/such.py"], ())
+    'no/such.py'
+    >>> _find_missing_script(["sh", "-c", "echo hello && sh no/such.sh"], ())
+    ''
+    """
+    script = next((word for word in command[1:] if not word.startswith("-")), "")
+    is_path = Path(script).suffix in SCRIPTS and not re.search(r"[\s{]", script)
+    return script if is_path and script not in files and not _is_file(script) else ""
 
 
 def _name_of(command: Sequence[str], located: Sequence[str]) -> str:

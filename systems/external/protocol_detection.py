@@ -13,16 +13,17 @@ from itertools import product
 from typing import Any
 
 import httpx
-import msgspec
 import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.external_system import NodeAddress, value_of
+from weaklink.harness.contracts.requests import HttpRequest
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.systems.external.client_config import Asking, asking
-from weaklink.systems.external.clients.http import Http
+from weaklink.systems.external.client_config import ClientOptions, client_factory
+from weaklink.systems.external.clients.http import render_request
 from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.clients.sql import BySql
 from weaklink.systems.external.clients.template import BASE64, filled
@@ -48,18 +49,20 @@ BY_LINES = r"""
   client:
     text:
       read:
-        {send: "get k{key}", answer: "VALUE k{key} {flags} {size}\n{value}\nEND", missing: END}
-      write: {send: "set k{key} 0 0 {size}\n{value}", answer: STORED}
+        send: "get k{key}"
+        response: "VALUE k{key} {flags} {size}\n{value}\nEND"
+        not_found_on: END
+      write: {send: "set k{key} 0 0 {size}\n{value}", response: STORED}
 - speaks: beanstalkd's protocol
   workload: queue
   client:
     text:
-      enqueue: {send: "put 0 0 60 {size}\n{value}", answer: "INSERTED {id}"}
+      enqueue: {send: "put 0 0 60 {size}\n{value}", response: "INSERTED {id}"}
       dequeue:
         - send: reserve-with-timeout 0
-          answer: "RESERVED {id} {size}\n{value}"
-          missing: TIMED_OUT
-        - {send: "delete {id}", answer: DELETED}
+          response: "RESERVED {id} {size}\n{value}"
+          not_found_on: TIMED_OUT
+        - {send: "delete {id}", response: DELETED}
 - speaks: SQL, as PostgreSQL does
   client:
     sql:
@@ -82,25 +85,25 @@ BY_HTTP = """
       read:
         post: /v3/kv/range
         json: {key: "{key:base64}"}
-        value: "kvs.0.value:base64"
-        missing: 200
+        value_path: "kvs.0.value:base64"
+        not_found_on: 200
       write: {post: /v3/kv/put, json: {key: "{key:base64}", value: "{value:base64}"}}
 - speaks: S3's HTTP interface
-  after: {put: /weaklink}
+  post_start: {put: /weaklink}
   client:
     http:
-      read: {get: "/weaklink/k{key}", missing: 404}
+      read: {get: "/weaklink/k{key}", not_found_on: 404}
       write: {put: "/weaklink/k{key}", text: "{value}"}
 - speaks: CouchDB's HTTP interface
-  after: {put: /weaklink}
+  post_start: {put: /weaklink}
   client:
     http:
-      read: {get: "/weaklink/k{key}", value: value, missing: 404}
+      read: {get: "/weaklink/k{key}", value_path: value, not_found_on: 404}
       write:
-        - {get: "/weaklink/k{key}", keep: {rev: _rev}, missing: [200, 404]}
-        - {put: "/weaklink/k{key}", json: {value: "{value}", _rev: "{rev}"}, refused: 409}
+        - {get: "/weaklink/k{key}", capture: {rev: _rev}, not_found_on: [200, 404]}
+        - {put: "/weaklink/k{key}", json: {value: "{value}", _rev: "{rev}"}, fail_on: 409}
 - speaks: DynamoDB's HTTP interface
-  after:
+  post_start:
     post: /
     headers: {X-Amz-Target: DynamoDB_20120810.CreateTable}
     json:
@@ -119,8 +122,8 @@ BY_HTTP = """
         post: /
         headers: {X-Amz-Target: DynamoDB_20120810.GetItem}
         json: {TableName: weaklink, Key: {k: {S: "k{key}"}}, ConsistentRead: true}
-        value: "Item.v.B:base64"
-        missing: 200
+        value_path: "Item.v.B:base64"
+        not_found_on: 200
       write:
         post: /
         headers: {X-Amz-Target: DynamoDB_20120810.PutItem}
@@ -128,9 +131,9 @@ BY_HTTP = """
 - speaks: json-server's HTTP interface
   client:
     http:
-      read: {get: "/posts/{key}", value: value, missing: [200, 404]}
+      read: {get: "/posts/{key}", value_path: value, not_found_on: [200, 404]}
       write:
-        - {post: /posts, json: {id: "{key}"}, missing: 500}  # 500: it is there already
+        - {post: /posts, json: {id: "{key}"}, not_found_on: 500}  # 500: it is there already
         - {put: "/posts/{key}", json: {value: "{value}"}}
 """
 
@@ -224,7 +227,7 @@ async def _http(
     (key, value), *_ = written
     words = {"key": key, "value": value}
     try:
-        done = await http.request(**msgspec.convert(write, Http).sent(words))
+        done = await http.request(**render_request(convert_options(HttpRequest, write), words))
         if not done.is_success:
             return None
         for path in reads:
@@ -232,8 +235,8 @@ async def _http(
             way = next(_ways(value_of(read.content.strip()), value), None)
             if way is not None and read.is_success:
                 absent = await http.request("GET", filled(path, {"key": NEVER}, in_url=True))
-                where = {"value": way} if way else {}
-                asks = {"get": path, **where, "missing": absent.status_code}
+                where = {"value_path": way} if way else {}
+                asks = {"get": path, **where, "not_found_on": absent.status_code}
                 return {"read": asks, "write": write}
     except httpx.HTTPError:
         pass
@@ -259,14 +262,14 @@ def _ways(said: Any, value: int, way: str = "") -> Iterator[str]:
 
 async def _works(found: Found, place: NodeAddress, written: Pairs) -> bool:
     """Whether what is written at a node is read there again."""
-    spec = msgspec.convert(found.options["client"], Asking)
+    spec = convert_options(ClientOptions, found.options["client"])
     if spec.sql:
         await BySql(spec.sql).prepare(place)
-    if "after" in found.options:
-        after = msgspec.convert(found.options["after"], Http)
+    if "post_start" in found.options:
+        after = convert_options(HttpRequest, found.options["post_start"])
         async with Connection(place, limit=1.0, headers=spec.headers) as http:
             with suppress(httpx.HTTPError):  # the next step says whether it is there
-                await http.request(**after.sent({}))
+                await http.request(**render_request(after, {}))
     return await put(found, place, written) and await holds(found, place, written) is True
 
 
@@ -290,7 +293,9 @@ async def _asked(
     found: Found, place: NodeAddress, f: str, asked: Sequence[tuple[int, Any]]
 ) -> Sequence[Op]:
     """What comes of this operation at a node, for these keys and values."""
-    client = await asking(msgspec.convert(found.options["client"], Asking)).open(place)
+    client = await client_factory(convert_options(ClientOptions, found.options["client"])).open(
+        place
+    )
     try:
         return [await client.invoke(invoke(f, v, key=k, process=0)) for k, v in asked]
     finally:
@@ -324,7 +329,7 @@ async def elsewhere(
     is_led = any([await holds(found, other) is None for other in others.values()])
     done = [op for other in others.values() for op in await _asked(found, other, "write", LATER)]
     if any(re.search(r"status-30\d", str(op.error)) for op in done):
-        client = {**found.options["client"], "follow": True}
+        client = {**found.options["client"], "follow_redirects": True}
         found = replace(found, options={**found.options, "client": client})
     return found, list(apart), is_led
 

@@ -1,29 +1,32 @@
-"""One request to one service, whatever that speaks: what clients do in a plan's own words, and what
-is asked of a system to see whether a promise holds.
-"""
+"""Send one request to one service, for a custom operation, a property or a one-shot job."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, value_of
-from weaklink.harness.contracts.properties import EXIT
+from weaklink.harness.contracts.requests import EXIT_STATUS, RequestKind, ServiceRequest
 from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.systems.external.bootstrap import run
-from weaklink.systems.external.clients.http import ByHttp, Http
+from weaklink.systems.external.clients.http import ByHttp, check_http_requests, render_request
 from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.clients.outcome import Refused, Unsure
 from weaklink.systems.external.clients.redis import ByRedis
-from weaklink.systems.external.clients.sql import BySql
-from weaklink.systems.external.clients.template import filled, picked, words_of, written
-from weaklink.systems.external.placeholders import Command
+from weaklink.systems.external.clients.sql import BySql, SqlClientOptions, check_statements
+from weaklink.systems.external.clients.template import (
+    check_placeholders,
+    filled,
+    picked,
+    words_of,
+    written,
+)
 
-HTTP, SQL, REDIS, RUN = "http", "sql", "redis", "run"  # what a service may be asked in
 LIMIT = 5.0  # seconds for an answer to a question
 
 
@@ -41,99 +44,86 @@ class Target(Struct, frozen=True):
         return await run([str(word) for word in command], self.folder, self.environment)
 
 
-class Call(Http, frozen=True, forbid_unknown_fields=True):
-    """A request by HTTP, or one of these: a statement of `sql`, or several; the words of a command
-    of `redis`; or a command that is `run` beside weaklink. `at` is the service that is asked, where
-    several could be, or whose folder and environment a command has."""
+def check_request(request: ServiceRequest, known: Collection[str]) -> Iterator[OptionError]:
+    """Yield the errors in a request's placeholders, with paths relative to the request."""
+    if request.kind is RequestKind.HTTP:
+        yield from check_http_requests((), request, known)
+    yield from check_statements(("sql",), request.sql, known)
+    yield from check_placeholders(("redis",), request.redis, known)
+    yield from check_placeholders(("run",), request.run, known)
 
-    at: str = ""
-    sql: str | list[str] = ""
-    redis: list[Any] = field(default_factory=list)
-    run: Command = field(default_factory=list)
 
-    @property
-    def kind(self) -> str:
-        """What it speaks. Raises ValueError."""
-        given = [kind for kind in (SQL, REDIS, RUN) if getattr(self, kind)]
-        if any((self.get, self.put, self.post, self.patch, self.delete)) or not given:
-            given.append(HTTP)
-            self.request()
-        if len(given) > 1:
-            raise ValueError(f"expected one request, got {' and '.join(given)}")
-        return given[0]
+def _sql_clients(f: str, request: ServiceRequest, target: Target) -> BySql:
+    return BySql(SqlClientOptions(url=target.url, statements={f: request.sql}))
 
-    def check(self, known: Mapping[str, Any]) -> None:
-        """Raises ValueError for a call that cannot be made with these words."""
-        if self.kind == RUN:
-            filled(self.run, known)
-            return
+
+async def _open_client(f: str, request: ServiceRequest, target: Target) -> ExternalClient:
+    """Open a client whose operation `f` sends the request."""
+    if request.kind is RequestKind.SQL:
+        return await _sql_clients(f, request, target).open(target.place)
+    if request.kind is RequestKind.REDIS:
+        password = urlsplit(target.url).password or ""
+        return await ByRedis({f: request.redis}, password=password).open(target.place)
+    return await ByHttp({f: request}).open(target.place)
+
+
+async def send_query(query: ServiceRequest, target: Target, words: Mapping[str, Any]) -> Any:
+    """Send a property's query, and return its result as JSON-compatible data.
+
+    Returns:
+        The rows of an SQL statement, the reply to a Redis command, the value at `value_path` in an
+        HTTP response, or the output of a command. If `value_path` is `EXIT_STATUS`, a command's
+        result is its error message, or None if it succeeded.
+
+    Raises:
+        Exception: Whatever the client library raises if the query cannot be executed.
+    """
+    if query.kind is RequestKind.RUN:
         try:
-            self._way("ask", "postgresql://" if self.kind == SQL else "", known)
-        except ValueError as error:
-            raise ValueError(str(error).partition(".ask: ")[2] or str(error)) from None
-
-    def _way(self, f: str, url: str, known: Mapping[str, Any]) -> ByHttp | ByRedis | BySql:
-        if self.kind == SQL:
-            return BySql({"url": url, f: self.sql}, known=known)
-        if self.kind == REDIS:
-            return ByRedis({f: self.redis}, password=urlsplit(url).password or "", known=known)
-        return ByHttp({f: self._http()}, known=known)
-
-    def _http(self) -> Http:
-        return Http(**{name: getattr(self, name) for name in Http.__struct_fields__})
-
-    async def open(self, f: str, target: Target, known: Mapping[str, Any]) -> ExternalClient:
-        """A client who makes this call."""
-        return await self._way(f, target.url, known).open(target.place)
-
-    async def answer(self, target: Target, words: Mapping[str, Any]) -> Any:
-        """What it is answered as a question, in terms of JSON: rows of SQL, the reply of Redis,
-        what stands at the way `value` in the answer to a request, or what a command prints; with
-        the value `exit` why it failed, if it did. Raises whatever a library does where it could not
-        be asked."""
-        if self.kind == RUN:
-            try:
-                said = await target.run(filled(self.run, words))
-            except InfrastructureError as error:
-                if self.value != EXIT:
-                    raise
-                return str(error)
-            return None if self.value == EXIT else value_of(said.encode())
-        if self.kind == HTTP:
-            async with Connection(target.place, limit=LIMIT) as http:
-                got = await http.request(**self._http().sent(words))
-                if self.is_expected(got.status_code):
-                    return None
-                got.raise_for_status()
-                return picked(value_of(got.content.strip()), written(self.value, words))
-        way = self._way("get", target.url, words)
-        if isinstance(way, BySql):
-            return await way.rows(target.place, words)
-        client = await way.open(target.place)
-        try:
-            return (await client.invoke(invoke("get", dict(words)))).value
-        finally:
-            await client.close()
+            output = await target.run(filled(query.run, words))
+        except InfrastructureError as error:
+            if query.value_path != EXIT_STATUS:
+                raise
+            return str(error)
+        return None if query.value_path == EXIT_STATUS else value_of(output.encode())
+    if query.kind is RequestKind.HTTP:
+        async with Connection(target.place, limit=LIMIT) as http:
+            response = await http.request(**render_request(query, words))
+            if query.handles(response.status_code):
+                return None
+            response.raise_for_status()
+            return picked(value_of(response.content.strip()), written(query.value_path, words))
+    if query.kind is RequestKind.SQL:
+        return await _sql_clients("get", query, target).rows(target.place, words)
+    client = await _open_client("get", query, target)
+    try:
+        return (await client.invoke(invoke("get", dict(words)))).value
+    finally:
+        await client.close()
 
 
-class CallClient:
-    """One client, who makes each of these calls where its target is. `words` are those of services,
-    which commands may name."""
+class ServiceClient:
+    """A client that sends each operation's request to that operation's target.
+
+    `words` are the placeholders of the services, which commands may use.
+    """
 
     def __init__(
-        self, calls: Mapping[str, Call], targets: Mapping[str, Target], words: Mapping[str, Any]
+        self,
+        requests: Mapping[str, ServiceRequest],
+        targets: Mapping[str, Target],
+        words: Mapping[str, Any],
     ) -> None:
-        self._calls, self._targets, self._words = calls, targets, words
+        self._requests, self._targets, self._words = requests, targets, words
         self._clients: dict[str, ExternalClient] = {}
 
     async def invoke(self, op: Op) -> Op:
-        """Ask once."""
-        call, words = self._calls[op.f], words_of(op)
-        if call.kind == RUN:
-            command = filled(call.run, {**self._words, **words})
-            return await _run(op, self._targets[op.f], command)
+        """Send the request once."""
+        request, target = self._requests[op.f], self._targets[op.f]
+        if request.kind is RequestKind.RUN:
+            return await _run(op, target, filled(request.run, {**self._words, **words_of(op)}))
         if op.f not in self._clients:
-            self._clients[op.f] = await call.open(op.f, self._targets[op.f], words)
+            self._clients[op.f] = await _open_client(op.f, request, target)
         return await self._clients[op.f].invoke(op)
 
     async def close(self) -> None:

@@ -12,19 +12,24 @@ its `managers`.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from inspect import signature
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-import msgspec
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import interval
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, nearest
-from weaklink.harness.base.options import OptionErrors, convert_options, options_type
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionPath,
+    collect_errors,
+    convert_value,
+    dump_options,
+    raise_errors,
+)
 from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -43,23 +48,27 @@ from weaklink.harness.contracts.external_system import (
     node_url,
 )
 from weaklink.harness.contracts.nemesis import COUNTS, ROLES, Role
-from weaklink.harness.contracts.op_templates import operations
-from weaklink.harness.contracts.properties import Promise
-from weaklink.harness.contracts.system import MOST, everyone, node_names
+from weaklink.harness.contracts.op_templates import OperationOptions, custom_operations
+from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
+from weaklink.harness.contracts.system import everyone, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, invoke
 from weaklink.systems import DATABASES
 from weaklink.systems.external.clients.outcome import HeardClient, Texts
 from weaklink.systems.external.clients.template import READS
 from weaklink.systems.external.program import Program
+from weaklink.systems.external.service_options import (
+    AnyDatabaseService,
+    DatabaseService,
+    OneshotRequest,
+    ProgramService,
+    ServicesOptions,
+)
 from weaklink.systems.external.service_request import (
-    HTTP,
-    REDIS,
-    RUN,
-    SQL,
-    Call,
-    CallClient,
+    ServiceClient,
     Target,
+    check_request,
+    send_query,
 )
 from weaklink.systems.external.sql import SqlDatabase
 
@@ -68,168 +77,166 @@ TAKEN = frozenset(
     {"node", "number", "data", "address", "clients", "client", "members", "peers", "member", "peer",
      "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLES, *COUNTS}
 )  # fmt: skip
-SPEAKS = {"postgres": SQL, "patroni": SQL, "galera": SQL, "redis": REDIS, "valkey": REDIS}
-
-
-class Part(Program):
-    """A service that is a program. Without a word of {client} it listens nowhere."""
-
-    alone = False
-
-    def __init__(self, nodes: Sequence[NodeId], others: Mapping[str, Any], **options: Any) -> None:
-        self._others = others
-        super().__init__(nodes, **options)  # type: ignore[arg-type]
-
-    def know(self, others: Mapping[str, Any]) -> None:
-        """Take the words of the other services, as the node that is launched next sees them."""
-        self._names.others = others
-
-    def _try_words(self) -> None:
-        self.know(self._others)
-        super()._try_words()
+_DATABASE_PROTOCOLS = {
+    **dict.fromkeys(("postgres", "patroni", "galera"), RequestKind.SQL),
+    **dict.fromkeys(("redis", "valkey"), RequestKind.REDIS),
+}
+_SCHEME_PROTOCOLS = {
+    **dict.fromkeys(("postgresql", "postgres", "mysql"), RequestKind.SQL),
+    "http": RequestKind.HTTP,
+    "redis": RequestKind.REDIS,
+}
+ServiceOptions = ProgramService | DatabaseService | OneshotRequest
+Request = TypeVar("Request", bound=ServiceRequest)
 
 
 class Services(ExternalSystem):
-    """`services` by their names. `workload` are the options of the plan's workload: with them comes
-    which service clients turn to, and what they ask in the plan's own words. `timeout` is an
-    operation's."""
+    """An application of several services.
 
-    def __init__(
-        self,
-        nodes: int = 1,
-        *,
-        services: Any,
-        workload: Mapping[str, Any] | None = None,
-        timeout: str | float = "5s",
-    ) -> None:
-        if not isinstance(services, Mapping) or not services:
-            raise ValueError(f"services: expected programs and databases by name, got {services!r}")
-        operation_timeout = interval(timeout)
-        given = {name: _described(name, spec) for name, spec in services.items()}
-        self._after = {
-            name: _names(name, spec.pop("depends_on", ())) for name, spec in given.items()
+    Args:
+        nodes: Ignored, because each service has its own number of `replicas`.
+        options: The services.
+
+    Raises:
+        OptionErrors: With the errors of all services.
+    """
+
+    def __init__(self, nodes: int, options: ServicesOptions) -> None:
+        self._timeout = options.timeout
+        services: dict[str, ServiceOptions] = {
+            name: convert_value(AnyDatabaseService, {it: None}) if isinstance(it, str) else it
+            for name, it in options.services.items()
         }
-        for name, spec in given.items():
-            for other in _named_in(spec, given.keys() - {name}):
-                if not _leads(self._after, other, name):
-                    self._after[name] = (*self._after[name], other)
-        self._order = _order(self._after)
-        self._jobs = {name for name, spec in given.items() if spec.pop("once", False)}
-        calls = {
-            name: given.pop(name) for name in [*given] if name in self._jobs and _asks(given[name])
+        self._jobs = {
+            name
+            for name, it in services.items()
+            if not isinstance(it, DatabaseService) and it.oneshot
         }
-        self._parts: dict[str, ExternalSystem] = {}
-        names = {name: _nodes_of(name, spec, name in self._jobs) for name, spec in given.items()}
-        stay = {name: nodes for name, nodes in names.items() if name not in self._jobs}
-        words = {word: "" for name, nodes in stay.items() for word in _words(name, nodes)}
-        for name, spec in given.items():
-            try:
-                self._parts[name] = _made(names[name], words, spec)
-            except OptionErrors as error:
-                raise error.under("services", name) from None
-            except (TypeError, ValueError) as error:
-                raise ValueError(f"services.{name}.{error}") from None
+        errors = [*_check_names(services, self._jobs)]
+        with collect_errors(errors):
+            self._order = _start_order(services)
+        with collect_errors(errors):
+            self._parts = _build_services(services, self._jobs)
+        raise_errors(errors)
         self.services = {
-            n: tuple(everyone(p)) for n, p in self._parts.items() if n not in self._jobs
+            name: tuple(everyone(it)) for name, it in self._parts.items() if name not in self._jobs
         }
         self._of = {node: name for name, nodes in self.services.items() for node in nodes}
-        self._deeds = {
-            name: self.call(f"services.{name}", call, words) for name, call in calls.items()
-        }
-        self.setup_tasks: Collection[str] = self._deeds.keys()
-        asks = workload or {}
-        self._drawn = operations(asks["operations"]) if "operations" in asks else {}
-        self._calls = {
-            name: self.call(
-                f"operations.{name}", one.call, {**words, **dict.fromkeys(one.draws, 1)}
-            )
-            for name, one in self._drawn.items()
-        }
-        for part in self._parts.values() if self._drawn else ():
-            if isinstance(part, SqlDatabase):
-                part.tables = ()  # all of it is the user's
-        front = self._front(asks.get("service"))
-        self.name = front if len(self._parts) > 1 else self._parts[front].name
-        self.nodes = tuple(self._parts[front].nodes)
-        self.managers = tuple(node for node in self._of if node not in self.nodes)
-        asked = self._parts[front]
-        self.supports = frozenset(self._calls) or asked.supports
-        clients = asked.client_settings
-        if self._calls:
-            clients = ClientSettings(read_operations=self.supports & READS)
-        self.client_settings = replace(clients, library=None, timeout=operation_timeout)
-        self.capabilities = ExternalCapabilities(
-            reads_anywhere=asked.capabilities.reads_anywhere,
-            supports_relays=True,
-            supports_peer_aliases=True,
-        )
+
+        self._setup_requests: dict[str, OneshotRequest] = {}
+        for name, service in services.items():
+            if isinstance(service, OneshotRequest):
+                with collect_errors(errors, "services", name):
+                    self._setup_requests[name] = self._resolve(service, ())
+        raise_errors(errors)
+        self.setup_tasks: Collection[str] = self._setup_requests.keys()
+
         parts = self._parts.values()
         self.roles = frozenset().union(*(part.roles for part in parts))
         host_services = tuple(s for part in parts for s in part.node_settings.host_services)
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
-        self._has_dumps = asked.reports_state and (isinstance(asked, Program) or not self._drawn)
         self._texts = Texts()
         self._folders: dict[NodeId, tuple[str, Mapping[str, str]]] = {}  # with their environments
+        self._requests: dict[str, OperationOptions] = {}
+        self._assign_clients(self._default_client_service())
+
+    def bind_workload(self, options: Mapping[str, Any], /) -> None:
+        """Route the workload's custom operations, and assign the clients to its `service`."""
+        errors: list[OptionError] = []
+        service = options.get("service")
+        if service and service not in [*self.services]:
+            errors.append(_unknown_service(("service",), str(service), self.services))
+        with collect_errors(errors):
+            for name, template in custom_operations(options).items():
+                with collect_errors(errors, "operations", name):
+                    self._requests[name] = self._resolve(template.request, template.draws)
+        raise_errors(errors)
+        for part in self._parts.values() if self._requests else ():
+            if isinstance(part, SqlDatabase):
+                part.tables = ()  # The application owns the schema.
+        self._assign_clients(service or self._default_client_service())
+
+    def _default_client_service(self) -> str:
+        for request in self._requests.values():
+            if request.kind is not RequestKind.RUN:
+                return request.service
+        programs = [name for name in self.services if isinstance(self._parts[name], Program)]
+        with_clients = [name for name in programs if self._parts[name].supports]
+        return [*with_clients, *programs, *self.services][0]
+
+    def _assign_clients(self, name: str) -> None:
+        """Make a service's nodes the `nodes` of the system, and all other nodes its `managers`."""
+        service = self._parts[name]
+        self.name = name if len(self._parts) > 1 else service.name
+        self.nodes = tuple(service.nodes)
+        self.managers = tuple(node for node in self._of if node not in self.nodes)
+        self.supports = frozenset(self._requests) or service.supports
+        clients = service.client_settings
+        if self._requests:
+            clients = ClientSettings(read_operations=self.supports & READS)
+        self.client_settings = replace(clients, library=None, timeout=self._timeout)
+        self.capabilities = ExternalCapabilities(
+            reads_anywhere=service.capabilities.reads_anywhere,
+            supports_relays=True,
+            supports_peer_aliases=True,
+        )
+        self._has_dumps = service.reports_state and (
+            isinstance(service, Program) or not self._requests
+        )
 
     def implements(self, protocol: type) -> bool:
         """Return whether a protocol is available; state dumps depend on the clients' service."""
         return self._has_dumps if protocol is SupportsStateDump else super().implements(protocol)
 
-    def call(self, where: str, given: Any, known: Mapping[str, Any]) -> Call:
-        """A call of a plan, as one of a service that is there. Raises ValueError."""
-        try:
-            call = msgspec.convert(given, Call)
-            call.check(known)
-            return replace(call, at=self._at(call))
-        except (msgspec.ValidationError, ValueError) as error:
-            what, _, field = str(error).partition(" - at `$.")
-            inner = f".{field.rstrip('`')}" if field else ""
-            raise ValueError(f"{where}{inner}: {what}") from None
+    def _resolve(self, request: Request, placeholders: Collection[str]) -> Request:
+        """Validate a request, and return it with its `service` filled in.
 
-    def _at(self, call: Call) -> str:
-        """The service that a call goes to. Raises ValueError."""
-        known = self._parts if call.kind == RUN else self.services
-        if call.at and call.at not in known:
-            raise ValueError(f"at: there is no service {call.at!r}: {nearest(call.at, [*known])}")
-        if call.kind == RUN:
-            return call.at
-        able = [name for name in self.services if self._speaks(name) in (call.kind, "")]
-        sure = [name for name in able if self._speaks(name) == call.kind] or able
-        if call.at:
-            if call.at not in able:
-                raise ValueError(f"at: {call.at} does not speak {call.kind}")
-            return call.at
-        if len(sure) != 1:
-            which = " or ".join(sure) or "none of the services speaks it"
-            raise ValueError(f"at: say which service is asked ({which})")
-        return sure[0]
+        Args:
+            request: The request as the plan has it.
+            placeholders: The placeholders that it may use, besides those of the services.
 
-    def _speaks(self, name: str) -> str | None:
-        """What a service speaks; "" for a program whose URL does not say, None for one that does
-        not listen."""
+        Raises:
+            OptionErrors: With paths relative to the request.
+        """
+        errors = [*check_request(request, [*placeholders, *_placeholders(self.services)])]
+        with collect_errors(errors):
+            request = replace(request, service=self._route(request))
+        raise_errors(errors)
+        return request
+
+    def _route(self, request: ServiceRequest) -> str:
+        """Return the service that receives a request, or "" for a command that names none."""
+        kind, named = request.kind, request.service
+        known = self._parts if kind is RequestKind.RUN else self.services
+        if named and named not in known:
+            raise _unknown_service(("service",), named, known)
+        if kind is RequestKind.RUN:
+            return named
+        protocols = {name: self._protocols(name) for name in self.services}
+        possible = [name for name in protocols if kind in protocols[name]]
+        if named:
+            if named not in possible:
+                message = f"{named} does not accept {kind} requests"
+                raise OptionError(("service",), message, OptionCode.UNSUPPORTED)
+            return named
+        candidates = [name for name in possible if len(protocols[name]) == 1] or possible
+        if not candidates:
+            raise OptionError((), f"no service accepts {kind} requests", OptionCode.UNSUPPORTED)
+        if len(candidates) > 1:
+            message = f"required, because {' and '.join(candidates)} accept {kind} requests"
+            raise OptionError(("service",), message, OptionCode.MISSING_KEY)
+        return candidates[0]
+
+    def _protocols(self, name: str) -> Collection[RequestKind]:
+        """Return the kinds of request that a service may accept: all, if its URL does not tell."""
         part = self._parts[name]
         if not isinstance(part, Program):
-            return SPEAKS.get(part.name)
+            return [_DATABASE_PROTOCOLS[part.name]] if part.name in _DATABASE_PROTOCOLS else []
         if not part.node_settings.ports:
-            return None
-        scheme = part.url(
-            NodeAddress(part.nodes[0], "127.0.0.1", part.node_settings.ports)
-        ).partition("://")[0]
-        kinds = {"http": HTTP, "postgresql": SQL, "postgres": SQL, "mysql": SQL, "redis": REDIS}
-        return kinds.get(scheme, "")
-
-    def _front(self, named: Any) -> str:
-        """The service that clients turn to: the one that is named. Raises ValueError."""
-        if named:
-            if named not in self.services:
-                hint = nearest(str(named), [*self.services])
-                raise ValueError(f"workload.service: there is no {named!r}: {hint}")
-            return str(named)
-        if asked := [call.at for call in self._calls.values() if call.at and call.kind != RUN]:
-            return asked[0]
-        programs = [name for name in self.services if isinstance(self._parts[name], Program)]
-        able = [name for name in programs if self._parts[name].supports]
-        return [*able, *programs, *self.services][0]
+            return []
+        url = part.url(NodeAddress(part.nodes[0], "127.0.0.1", part.node_settings.ports))
+        scheme = url.partition("://")[0]
+        return [_SCHEME_PROTOCOLS[scheme]] if scheme in _SCHEME_PROTOCOLS else list(RequestKind)
 
     def service_of(self, node: NodeId) -> ExternalSystem:
         """The service that a node is of, or that is to run to its end."""
@@ -262,8 +269,8 @@ class Services(ExternalSystem):
         """How its service starts it, in which a program is told where the others are."""
         part = self.service_of(me.name)
         own = {node: places[node] for node in everyone(part) if node in places}
-        if isinstance(part, Part):
-            part.know(self.urls(places))
+        if isinstance(part, Program):
+            part.set_service_placeholders(self.urls(places))
         launch = part.launch(me, own, folder)
         self._folders[me.name] = folder, launch.environment
         return launch
@@ -271,8 +278,8 @@ class Services(ExternalSystem):
     async def run_setup_task(self, deed: str, places: NodeAddresses) -> None:
         """Make the request that a plan wants made once. Raises InfrastructureError where it is
         refused."""
-        call = self._deeds[deed]
-        client = CallClient({deed: call}, {deed: self.target(call, places)}, self.urls(places))
+        call = self._setup_requests[deed]
+        client = ServiceClient({deed: call}, {deed: self.target(call, places)}, self.urls(places))
         heard = HeardClient(client, frozenset(), self._texts)
         try:
             done = await heard.invoke(invoke(deed, {}))
@@ -312,80 +319,54 @@ class Services(ExternalSystem):
     ) -> ExternalClient:
         """A client of the service that clients turn to; one that makes calls in the plan's own
         words asks the same node of each service."""
-        if not self._calls:
+        if not self._requests:
             own = {name: places[name] for name in everyone(self.service_of(node))}
             return await self.service_of(node).open_client(me, node, own, seen, pinned=pinned)
         place = self.nodes.index(node)
-        targets = {f: self.target(call, places, place) for f, call in self._calls.items()}
-        client = CallClient(self._calls, targets, self.urls(places))
+        targets = {f: self.target(call, places, place) for f, call in self._requests.items()}
+        client = ServiceClient(self._requests, targets, self.urls(places))
         return HeardClient(client, self.client_settings.read_operations, self._texts)
 
-    def validate_query(self, promise: Promise) -> Iterable[str]:
-        """Why this promise's question could not be asked, if so."""
-        names = self._drawn[promise.each].fields if promise.each else ()
-        words = {word: "" for name, nodes in self.services.items() for word in _words(name, nodes)}
-        try:
-            self.call("", promise.question, {**words, **dict.fromkeys(names, 1)})
-        except ValueError as error:
-            yield str(error).removeprefix(": ")
+    def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:
+        """Raise OptionErrors unless a service can answer the query."""
+        self._resolve(query, placeholders)
 
     async def run_query(
-        self, question: Mapping[str, Any], places: NodeAddresses, words: Mapping[str, Any]
+        self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
     ) -> Any:
-        """The answer of the service that a question is for."""
-        known = {**self.urls(places), **words}
-        call = self.call("question", question, known)
-        return await call.answer(self.target(call, places), known)
+        """Send a property's query to its service, and return the result."""
+        target = self.target(replace(query, service=self._route(query)), addresses)
+        return await send_query(query, target, {**self.urls(addresses), **placeholders})
 
-    def target(self, call: Call, places: NodeAddresses, place: int = 0) -> Target:
+    def target(self, call: ServiceRequest, places: NodeAddresses, place: int = 0) -> Target:
         """Where a call goes: to the first node of a database, which may be written to, and of
         others to the node at this place in the list."""
-        if not call.at:
+        if not call.service:
             return Target(next(iter(places.values())))
-        part = self._parts[call.at]
+        part = self._parts[call.service]
         nodes = part.nodes if isinstance(part, Program) else part.nodes[:1]
         at = places[nodes[place % len(nodes)]]
         folder, environment = self._folders.get(at.name, ("", {}))
         return Target(at, node_url(part, at) if at.ports else "", folder, environment)
 
 
-def _described(name: Any, given: Any) -> dict[str, Any]:
-    """What a plan says of a service, with the database's name and options as `database`."""
-    if not re.fullmatch(r"[a-z]([\w-]*[a-z_])?", str(name)) or name in TAKEN:
-        what = (
-            "is a word already" if name in TAKEN else "expected a name such as api or order-worker"
-        )
-        raise ValueError(f"services.{name}: {what}")
-    spec = {given: {}} if isinstance(given, str) else given
-    if not isinstance(spec, Mapping):
-        raise ValueError(f"services.{name}: expected a program or a database, got {given!r}")
-    bundled = [key for key in spec if key in DATABASES and key != "program"]
-    if "command" in spec or (spec.get("once") and not bundled):
-        return dict(spec)
-    if not bundled:
-        hint = nearest(next(iter(spec), ""), {"command", *DATABASES} - {"program"})
-        raise ValueError(f"services.{name}: expected a `command`, or a database: {hint}")
-    others = {key: value for key, value in spec.items() if key not in bundled}
-    if len(bundled) > 1 or others.keys() - {"depends_on"}:
-        raise ValueError(f"services.{name}: options of {bundled[0]} stand in {bundled[0]}: {{...}}")
-    options = spec[bundled[0]] or {}
-    if not isinstance(options, Mapping):
-        raise ValueError(f"services.{name}.{bundled[0]}: expected its options, got {options!r}")
-    return {**options, **others, "database": bundled[0]}
+def _unknown_service(path: OptionPath, name: str, known: Collection[str]) -> OptionError:
+    message = f"there is no service {name!r}: {nearest(name, [*known])}"
+    return OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 
-def _asks(spec: Mapping[str, Any]) -> bool:
-    """Whether what is to run once is a request, and no program."""
-    return "command" not in spec and "database" not in spec
+def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[OptionError]:
+    for name in services:
+        if name in TAKEN:
+            message = "this name is reserved for a placeholder or a fault target"
+            yield OptionError(("services", name), message, OptionCode.CONFLICT)
+    if len(jobs) == len(services):
+        yield OptionError(("services",), "at least one service must not be `oneshot`")
 
 
-def _names(whose: str, given: Any) -> tuple[str, ...]:
-    """The services that one depends on: a name, a list, or a mapping as in Docker Compose."""
-    return (given,) if isinstance(given, str) else tuple(given or ())
-
-
-def _named_in(spec: Any, names: Collection[str]) -> list[str]:
+def _named_in(service: ServiceOptions, names: Collection[str]) -> list[str]:
     """The services that another one names in braces."""
+    spec = {**dump_options(service), "depends_on": None, "logs": None}
     words = set(re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password)?\}", str(spec)))
     return sorted(name for name in names if name.replace("-", "_") in words)
 
@@ -400,18 +381,33 @@ def _leads(after: Mapping[str, Sequence[str]], name: str, to: str) -> bool:
     return to in known
 
 
-def _order(after: Mapping[str, Sequence[str]]) -> list[list[str]]:
-    """Services that can start together, group after group. Raises ValueError."""
-    for name, others in after.items():
-        for other in others:
-            if other not in after:
-                hint = nearest(str(other), set(after))
-                raise ValueError(f"services.{name}.depends_on: there is no {other!r}: {hint}")
+def _start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
+    """Return the services in groups, each of which depends only on earlier groups.
+
+    A service also depends on those that its placeholders name, unless that would form a cycle.
+    """
+    after = {
+        name: [it.depends_on] if isinstance(it.depends_on, str) else [*(it.depends_on or ())]
+        for name, it in services.items()
+    }
+    raise_errors(
+        _unknown_service(("services", name, "depends_on"), other, services)
+        for name, others in after.items()
+        for other in others
+        if other not in services
+    )
+    for name, service in services.items():
+        for other in _named_in(service, services.keys() - {name}):
+            if not _leads(after, other, name):
+                after[name].append(other)
     sorter = TopologicalSorter(after)
     try:
         sorter.prepare()
     except CycleError as error:
-        raise ValueError(f"services: each waits for the next: {', '.join(error.args[1])}") from None
+        cycle = error.args[1][::-1]
+        message = f"the dependencies form a cycle: {' -> '.join(cycle)}"
+        path = ("services", cycle[0], "depends_on")
+        raise OptionError(path, message, OptionCode.CONFLICT) from None
     groups = []
     while sorter.is_active():
         ready = sorter.get_ready()
@@ -420,34 +416,34 @@ def _order(after: Mapping[str, Sequence[str]]) -> list[list[str]]:
     return groups
 
 
-def _nodes_of(name: str, spec: dict[str, Any], is_job: bool) -> tuple[NodeId, ...]:
-    """The names of a service's nodes, as many as it says."""
-    count = spec.pop("nodes", 1)
-    if isinstance(count, bool) or not isinstance(count, int) or not 1 <= count <= MOST:
-        raise ValueError(f"services.{name}.nodes: expected a whole number from 1, got {count!r}")
-    return (name,) if is_job else node_names(count, name)
+def _build_services(
+    services: Mapping[str, ServiceOptions], jobs: Collection[str]
+) -> dict[str, ExternalSystem]:
+    """Create the adapter of each service that has processes. Raises OptionErrors."""
+    nodes = {
+        name: node_names(service.replicas, name)
+        for name, service in services.items()
+        if not isinstance(service, OneshotRequest) and name not in jobs
+    }
+    placeholders = _placeholders(nodes)
+    adapters: dict[str, ExternalSystem] = {}
+    errors: list[OptionError] = []
+    for name, service in services.items():
+        if isinstance(service, ProgramService):
+            with collect_errors(errors, "services", name):
+                adapters[name] = Program(nodes.get(name, (name,)), service, placeholders)
+        elif isinstance(service, DatabaseService):
+            database, options = service.database()
+            with collect_errors(errors, "services", name, database):
+                factory = own(DATABASES[database])
+                adapters[name] = factory(nodes[name], *([] if options is None else [options]))
+    raise_errors(errors)
+    return adapters
 
 
-def _made(
-    nodes: Sequence[NodeId], words: Mapping[str, Any], spec: dict[str, Any]
-) -> ExternalSystem:
-    """A service. Raises ValueError that begins with the option."""
-    kind = spec.pop("database", "")
-    if kind:
-        make = own(DATABASES[kind])
-        if (cls := options_type(make)) is None:
-            raise ValueError(f"{kind}: not a database")
-        try:
-            database: ExternalSystem = make(nodes, convert_options(cls, spec))
-        except OptionErrors as error:
-            raise error.under(kind) from None
-        return database
-    taken = signature(Program).parameters.keys() - {"nodes"}
-    for option in spec:
-        if option not in taken:
-            known = {*taken, "nodes", "depends_on", "once"}
-            raise ValueError(f"{option}: unknown key: {nearest(str(option), known)}")
-    return Part(nodes, words, **spec)
+def _placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
+    """Return the placeholders of these services, without values."""
+    return {word: "" for name, nodes in services.items() for word in _words(name, nodes)}
 
 
 def _words(

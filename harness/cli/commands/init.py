@@ -43,12 +43,12 @@ SYSTEM = """\
 #
 # Words in braces are filled in: {{client}} the port to listen at, {{address}} the address, {{data}}
 # a folder that outlives a kill, {{node}} its name, {{peers}} the others and {{members}} all nodes,
-# each written like `member`.
+# each written like `peer_format`.
 {options}
 timeout: 5s  # of an operation
 
 # More that Weaklink can use:
-# ready: {{get: /health}}  # ready once this is answered; otherwise once it takes connections
+# healthcheck: {{get: /health}}  # ready once this is answered; otherwise once it takes connections
 # role: {{get: /status, name: role, names: {{primary: leader}}}}  # for faults that hit the leader
 # dump: {{get: /all}}  # what a node holds at the end, which must be the same for all
 """
@@ -82,13 +82,13 @@ UNKNOWN_CLIENT = """\
 client:
   # None of the usual ways to write a key and read it again worked: say how it is done.
   http:
-    read: {get: "/kv/{key}", value: value, missing: 404}
+    read: {get: "/kv/{key}", value_path: value, not_found_on: 404}
     write: {put: "/kv/{key}", json: {value: "{value}"}}
   # redis: {read: [GET, "k{key}"], write: [SET, "k{key}", "{value}"]}
   # text:
-  #   read: {send: "get {key}", answer: "{value}"}
-  #   write: {send: "set {key} {value}", answer: OK}
-  # command: [python3, client.py]     # a client in any language; with `does: [read, write]`"""
+  #   read: {send: "get {key}", response: "{value}"}
+  #   write: {send: "set {key} {value}", response: OK}
+  # command: [python3, client.py]  # a client in any language; with `operations: [read, write]`"""
 
 
 class Seen(Struct, frozen=True):
@@ -201,15 +201,18 @@ def _look_around(command: Sequence[str], nodes: int) -> Seen:
         if number == 1:
             say("that does not work: trying other ways to start them ...")
         try:
-            seen = _started({**options, "wait": WAIT} if "member" in options else options, nodes)
+            seen = _started(
+                {**options, "startup_timeout": WAIT} if "peer_format" in options else options, nodes
+            )
         except InfrastructureError as error:
             why = why or error
         else:
             if seen.found and not seen.apart:
-                if "first" in options:
+                if "bootstrap_node" in options:
                     say("it works if n1 starts first")
                 elif number:
-                    say(f"it works with {_others(options['command'])}, each as {options['member']}")
+                    others = _others(options["command"])
+                    say(f"it works with {others}, each as {options['peer_format']}")
                 return seen
             best = best if best and (best.found or not seen.found) else seen
         if time.monotonic() > end:
@@ -241,7 +244,7 @@ def _ways_to_start(command: Sequence[str], nodes: int) -> Iterator[Mapping[str, 
     if nodes == 1 or place is None:
         return
     if any("{n1}" in word for word in command):
-        yield {**options, "first": "n1"}
+        yield {**options, "bootstrap_node": "n1"}
     option = command[place].partition("=")[0]
     option = option if option.startswith("-") else command[max(place - 1, 0)]
     more = [port for port in options.get("ports", ()) if port != "client"]
@@ -251,7 +254,7 @@ def _ways_to_start(command: Sequence[str], nodes: int) -> Iterator[Mapping[str, 
             for words in (all_of_them, command):
                 ports = dict.fromkeys(("client", *more, port))
                 member = form.replace("{port}", f"{{{port}}}")
-                yield {"command": list(words), "ports": list(ports), "member": member}
+                yield {"command": list(words), "ports": list(ports), "peer_format": member}
 
 
 def _started(options: Mapping[str, Any], nodes: int) -> Seen:
@@ -262,7 +265,7 @@ def _started(options: Mapping[str, Any], nodes: int) -> Seen:
     except InfrastructureError as error:
         if os.geteuid() or not AS_ROOT.search(error.info.fields.get("log_tail", "")):
             raise
-    return _look({**options, "refuses_root": True}, nodes)
+    return _look({**options, "run_as_non_root": True}, nodes)
 
 
 def _look(options: Mapping[str, Any], nodes: int) -> Seen:
@@ -341,7 +344,7 @@ def _how_to_ask(name: str, system: Path, seen: Seen) -> str:
 
 def _write_system(system: Path, name: str, seen: Seen) -> None:
     options = {**seen.options, **(seen.found.options if seen.found else {})}
-    options.pop("wait", None)
+    options.pop("startup_timeout", None)
     client = options.pop("client", None)
     lines = [f"{key}: {_yaml(value)}" for key, value in options.items()]
     if seen.found and client:

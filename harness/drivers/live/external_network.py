@@ -221,7 +221,7 @@ class ExternalNetwork:
         if not services:
             return ()
         problem = f"{services} cannot be reached from the run's own network"
-        return (f"{problem}; if it is needed, add `reach: [{services}]` to `system`",)
+        return (f"{problem}; if it is needed, add `host_services: [{services}]` to `system`",)
 
     async def _install_loopback_nat(self) -> None:
         """Let all nodes and clients reach one another at 127.0.0.1."""

@@ -13,7 +13,7 @@ from weaklink.harness.contracts.external_system import (
     SupportsQueries,
     error_text,
 )
-from weaklink.harness.contracts.properties import ALWAYS, IN_THE_END, Promise, Told
+from weaklink.harness.contracts.properties import PropertyKind, QueryProperty, Told
 from weaklink.harness.drivers.live.clocks import Clock
 from weaklink.harness.history.op import INFO, OK, PROMISE, Op, seen
 
@@ -30,7 +30,7 @@ class Questions:
 
     def __init__(
         self,
-        promises: Sequence[Promise],
+        promises: Sequence[QueryProperty],
         database: SupportsQueries,
         places: NodeAddresses,
         clock: Clock,
@@ -48,10 +48,10 @@ class Questions:
 
     async def ask_always(self) -> None:
         """Ask again and again for what always has to hold, until this is cancelled."""
-        always = [promise for promise in self._promises if promise.when == ALWAYS]
+        always = [promise for promise in self._promises if promise.kind is PropertyKind.ALWAYS]
         await asyncio.gather(*map(self._again_and_again, always))
 
-    async def _again_and_again(self, promise: Promise) -> None:
+    async def _again_and_again(self, promise: QueryProperty) -> None:
         while True:
             self._observed(await self._asked(promise))
             await asyncio.sleep(promise.every / SECOND)
@@ -59,12 +59,12 @@ class Questions:
     async def ask_in_the_end(self) -> None:
         """Ask for what has to hold in the end, until it does or its time is over. Then ask once
         more for what always has to hold: work is often done twice while a system catches up."""
-        late = [promise for promise in self._promises if promise.when == IN_THE_END]
+        late = [promise for promise in self._promises if promise.kind is PropertyKind.EVENTUALLY]
         ticking = asyncio.create_task(self._keep_the_clock_going())
         try:
             await asyncio.gather(*map(self._until_it_holds, late))
             for promise in self._promises:
-                if promise.when == ALWAYS:
+                if promise.kind is PropertyKind.ALWAYS:
                     self._observed(await self._asked(promise))
         finally:
             ticking.cancel()
@@ -75,7 +75,7 @@ class Questions:
             self._clock.now()
             await asyncio.sleep(AGAIN)
 
-    async def _until_it_holds(self, promise: Promise) -> None:
+    async def _until_it_holds(self, promise: QueryProperty) -> None:
         begun = self._clock.now()
         until, left = begun + promise.within, inf
         while True:
@@ -91,24 +91,24 @@ class Questions:
                 return
             await asyncio.sleep(max(AGAIN, min(SELDOM * (now - begun), until - now) / SECOND))
 
-    async def _asked(self, promise: Promise) -> Op:
+    async def _asked(self, promise: QueryProperty) -> Op:
         """Ask once; the line that says what came of it."""
         asked = self._clock.now()
-        line = {"promise": promise.sentence, "asked": asked}
+        line = {"promise": promise.name, "asked": asked}
         try:
             return seen(PROMISE, {**line, "answer": await self._answer(promise)})
         except Exception as error:  # whatever a library raises
             return seen(PROMISE, {**line, "error": error_text(error)})
 
-    async def _answer(self, promise: Promise) -> Any:
+    async def _answer(self, promise: QueryProperty) -> Any:
         turns = asyncio.Semaphore(TOGETHER)
 
         async def ask(words: Mapping[str, Any]) -> Any:
             async with turns, asyncio.timeout(LIMIT):
-                return await self._database.run_query(promise.question, self._places, words)
+                return await self._database.run_query(promise.query, self._places, words)
 
-        if not promise.each:
+        if not promise.for_each:
             return await ask({})
-        asked = self._told.sure(promise.each)
+        asked = self._told.sure(promise.for_each)
         answers = await asyncio.gather(*map(ask, asked))
         return [[words, answer] for words, answer in zip(asked, answers, strict=True)]

@@ -36,16 +36,16 @@ system:
                   self.end_headers()
           if __name__ == "__main__":
               HTTPServer(("", int(sys.argv[1])), Api).serve_forever()
-    worker: {<<: *app, command: [arq, app.Worker], nodes: 3}
+    worker: {<<: *app, command: [arq, app.Worker], replicas: 3}
 workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}", times: at least once, within: 90s}
-  - no run of the cron job is done twice:
-      always: {redis: [ZRANGEBYSCORE, reports, 2, +inf], finds: nothing}
+  - name: each job that was accepted is done
+    eventually:
+      {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 90s}
+  - name: no run of the cron job is done twice
+    always: {redis: [ZRANGEBYSCORE, reports, 2, +inf], expect: empty}
 driver: sim
 rate: 2
 time_limit: 15s

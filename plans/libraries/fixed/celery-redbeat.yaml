@@ -33,13 +33,13 @@ system:
                   self.wfile.write(json.dumps(value).encode())
           if __name__ == "__main__":
               HTTPServer(("", int(sys.argv[1])), Api).serve_forever()
-    beat: {<<: *app, command: [celery, -A, app, beat, -S, redbeat.RedBeatScheduler], nodes: 2}
+    beat: {<<: *app, command: [celery, -A, app, beat, -S, redbeat.RedBeatScheduler], replicas: 2}
 workload:
   operations:
     reminder: {post: "/{unique}"}
 properties:
-  - no reminder is sent twice:
-      always: {get: /sent, finds: "{reminder.unique}", times: at most once}
+  - name: no reminder is sent twice
+    always: {get: /sent, expect: {contains_each: "{reminder.unique}"}, occurs: at_most_once}
 driver: sim
 rate: 2
 time_limit: 20s

@@ -7,7 +7,7 @@ system:
     db: {postgres: {setup: "create table done (id text)"}}
     schema: &app
       command: [python3, app.py, migrate]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}"}
       files:
         app.py: |
@@ -34,8 +34,8 @@ system:
                       await worker.wait_for_shutdown()
           if __name__ == "__main__":
               asyncio.run(main())
-    worker: {<<: *app, command: [python3, app.py, work], once: false, depends_on: schema,
-      restart: always, nodes: 2}
+    worker: {<<: *app, command: [python3, app.py, work], oneshot: false, depends_on: schema,
+      restart: always, replicas: 2}
 workload:
   operations:
     job:
@@ -44,9 +44,9 @@ workload:
         values (gen_random_uuid(), 'default', '__main__.note', '{"id": "{unique}"}', 100,
         '{"retry_settings": {"backoff_limit": 5}}')
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {sql: select id from done, finds: "{job.unique}", times: at least once, within: 120s}
+  - name: each job that was accepted is done
+    eventually:
+      {sql: select id from done, expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 120s}
 driver: sim
 rate: 2
 concurrency: 2

@@ -32,11 +32,11 @@ workload:
   operations:
     order: {post: "/{unique}"}
 properties:
-  - each workflow that was started succeeds:
-      in the end:
-        sql: select workflow_uuid from dbos.workflow_status where status = 'SUCCESS'
-        finds: "{order.unique}"
-        within: 120s
+  - name: each workflow that was started succeeds
+    eventually:
+      sql: select workflow_uuid from dbos.workflow_status where status = 'SUCCESS'
+      expect: {contains_each: "{order.unique}"}
+      within: 120s
 driver: sim
 rate: 2
 time_limit: 15s

@@ -5,7 +5,7 @@ system:
     db: {postgres: {setup: "create table done (id int)"}}
     schema: &app
       command: [django-admin, migrate]
-      once: true
+      oneshot: true
       environment: {DJANGO_SETTINGS_MODULE: settings, PYTHONPATH: ., PGHOST: "{db_host}",
         PGPORT: "{db_port}", PGUSER: "{db_user}", PGPASSWORD: "{db_password}"}
       files:
@@ -17,8 +17,8 @@ system:
           from django.db import connection
           def note(id):
               connection.cursor().execute("insert into done values (%s)", [id])
-    cluster: {<<: *app, command: [django-admin, qcluster], once: false, depends_on: schema,
-      restart: always, nodes: 2}
+    cluster: {<<: *app, command: [django-admin, qcluster], oneshot: false, depends_on: schema,
+      restart: always, replicas: 2}
 workload:
   operations:
     schedule:
@@ -26,13 +26,13 @@ workload:
         insert into django_q_schedule (name, func, args, schedule_type, repeats, next_run)
         values ('{unique}', 'tasks.note', '{unique}', 'O', -1, now())
 properties:
-  - each task that was scheduled is done:
-      in the end:
-        {sql: select id from done, finds: "{schedule.unique}", times: at least once, within: 120s}
-  - no schedule becomes two tasks:
-      always:
-        {sql: 'select "group" from django_q_task', finds: "{schedule.unique}", times: at most once,
-          every: 10s}
+  - name: each task that was scheduled is done
+    eventually:
+      {sql: select id from done, expect: {contains_each: "{schedule.unique}"}, occurs: at_least_once, within: 120s}
+  - name: no schedule becomes two tasks
+    always:
+      {sql: 'select "group" from django_q_task', expect: {contains_each: "{schedule.unique}"}, occurs: at_most_once,
+        every: 10s}
 driver: sim
 rate: 1
 concurrency: 2

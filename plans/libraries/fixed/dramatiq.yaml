@@ -33,15 +33,15 @@ system:
                   self.end_headers()
           if __name__ == "__main__":
               ThreadingHTTPServer(("", int(sys.argv[1])), Api).serve_forever()
-    worker: {<<: *app, command: [dramatiq, app, --processes, "1", --threads, "2"], nodes: 2}
+    worker: {<<: *app, command: [dramatiq, app, --processes, "1", --threads, "2"], replicas: 2}
 workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {redis: [ZRANGE, done, 0, -1], at: store, finds: "{job.unique}", times: at least once,
-          within: 120s}
+  - name: each job that was accepted is done
+    eventually:
+      {redis: [ZRANGE, done, 0, -1], service: store, expect: {contains_each: "{job.unique}"}, occurs: at_least_once,
+        within: 120s}
 driver: sim
 rate: 4
 time_limit: 15s

@@ -34,8 +34,8 @@ workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - no job is left waiting:
-      in the end: {redis: [LLEN, celery], finds: 0, within: 60s}
+  - name: no job is left waiting
+    eventually: {redis: [LLEN, celery], expect: 0, within: 60s}
 time_limit: 15s
 rate: 4
 concurrency: 2

@@ -5,7 +5,7 @@ system:
     db: {postgres: {setup: "create table runs (id int, began timestamptz, ended timestamptz)"}}
     schema: &app
       command: [python3, app.py, install]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}"}
       files:
         app.py: |
@@ -28,8 +28,8 @@ system:
                       "update runs set ended = now() where (id, began) = ($1, $2)", *run)
               await manager.run(dequeue_timeout=timedelta(seconds=2))
           asyncio.run(main())
-    worker: {<<: *app, command: [python3, app.py, work], once: false, depends_on: schema,
-      restart: always, nodes: 2}
+    worker: {<<: *app, command: [python3, app.py, work], oneshot: false, depends_on: schema,
+      restart: always, replicas: 2}
 workload:
   operations:
     job:
@@ -37,17 +37,17 @@ workload:
         insert into pgqueuer (priority, status, entrypoint, payload)
         values (0, 'queued', 'work', convert_to('{unique} {1..90}', 'utf8'))
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {sql: select id from runs where ended is not null, finds: "{job.unique}",
-          times: at least once, within: 120s}
-  - no job runs twice at the same time:
-      always:
-        sql: >-
-          select a.id from runs a join runs b
-          on a.id = b.id and a.began < b.began and b.began < a.ended
-        finds: nothing
-        every: 5s
+  - name: each job that was accepted is done
+    eventually:
+      {sql: select id from runs where ended is not null, expect: {contains_each: "{job.unique}"},
+        occurs: at_least_once, within: 120s}
+  - name: no job runs twice at the same time
+    always:
+      sql: >-
+        select a.id from runs a join runs b
+        on a.id = b.id and a.began < b.began and b.began < a.ended
+      expect: empty
+      every: 5s
 driver: sim
 rate: 1
 concurrency: 2

@@ -5,7 +5,7 @@ system:
     db: {postgres: {setup: "create table done (id text)"}}
     schema: &app
       command: [procrastinate, schema, --apply]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}", PROCRASTINATE_APP: tasks.app, PYTHONPATH: .}
       files:
         tasks.py: |
@@ -21,7 +21,7 @@ system:
           async def again(timestamp):
               for job in await app.job_manager.get_stalled_jobs():
                   await app.job_manager.retry_job(job)
-    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "4"], once: false,
+    worker: {<<: *app, command: [procrastinate, worker, --concurrency, "4"], oneshot: false,
       depends_on: schema, restart: always}
 workload:
   operations:
@@ -30,16 +30,16 @@ workload:
         insert into procrastinate_jobs (queue_name, task_name, args)
         values ('default', 'note', '{"id": "{unique}"}')
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {sql: select id from done, finds: "{job.unique}", times: at least once, within: 90s}
-  - periodic jobs go on:
-      in the end:
-        sql: >-
-          select max(defer_timestamp) from procrastinate_periodic_defers
-          having max(defer_timestamp) > extract(epoch from now()) - 3
-        finds: something
-        within: 90s
+  - name: each job that was accepted is done
+    eventually:
+      {sql: select id from done, expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 90s}
+  - name: periodic jobs go on
+    eventually:
+      sql: >-
+        select max(defer_timestamp) from procrastinate_periodic_defers
+        having max(defer_timestamp) > extract(epoch from now()) - 3
+      expect: not_empty
+      within: 90s
 driver: sim
 rate: 2
 concurrency: 2

@@ -7,7 +7,7 @@ system:
     db: {postgres: {setup: "create table ran (id int, began float, ended float)"}}
     schema: &app
       command: [python3, app.py, schema]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}"}
       files:
         app.py: |
@@ -44,29 +44,29 @@ system:
               app.run_worker()
           else:
               HTTPServer(("", int(sys.argv[1])), Api).serve_forever()
-    api: &node {<<: *app, command: [python3, app.py, "{client}"], once: false, depends_on: schema,
+    api: &node {<<: *app, command: [python3, app.py, "{client}"], oneshot: false, depends_on: schema,
       restart: always}
-    worker: {<<: *node, command: [python3, app.py, worker], nodes: 3}
+    worker: {<<: *node, command: [python3, app.py, worker], replicas: 3}
 workload:
   operations:
     job: {post: /, json: {id: "{unique}", account: "{ann|bob}"}}
 properties:
-  - jobs with one lock never run at once:
-      always:
-        sql: >-
-          with done as (select j.id, lock, began, ended from ran
-            join procrastinate_jobs j on ran.id = (args->>'id')::int)
-          select a.id, b.id from done a join done b using (lock)
-          where a.id < b.id and a.began < b.ended and b.began < a.ended
-        finds: nothing
-        every: 5s
-  - jobs with one lock run in order:
-      always:
-        sql: >-
-          with done as (select j.id, lock, began, ended from ran
-            join procrastinate_jobs j on ran.id = (args->>'id')::int)
-          select a.id, b.id from done a join done b using (lock)
-          where a.id < b.id and b.ended <= a.began
-        finds: nothing
-        every: 5s
+  - name: jobs with one lock never run at once
+    always:
+      sql: >-
+        with done as (select j.id, lock, began, ended from ran
+          join procrastinate_jobs j on ran.id = (args->>'id')::int)
+        select a.id, b.id from done a join done b using (lock)
+        where a.id < b.id and a.began < b.ended and b.began < a.ended
+      expect: empty
+      every: 5s
+  - name: jobs with one lock run in order
+    always:
+      sql: >-
+        with done as (select j.id, lock, began, ended from ran
+          join procrastinate_jobs j on ran.id = (args->>'id')::int)
+        select a.id, b.id from done a join done b using (lock)
+        where a.id < b.id and b.ended <= a.began
+      expect: empty
+      every: 5s
 time_limit: 10s

@@ -8,7 +8,7 @@ system:
     api:
       command: [python3, api.py, "{client}"]
       environment: {REDIS_URL: "{queue}"}
-      nodes: 2
+      replicas: 2
       files:
         api.py: |
           import os, sys, redis, rq
@@ -26,13 +26,13 @@ system:
           import json, os, sys, redis, rq, rq.job
           store = redis.StrictRedis.from_url(os.environ["REDIS_URL"])
           worker = rq.SimpleWorker([rq.Queue(connection=store)], connection=store)
-          worker.work(burst_on_role_change=True, logging_level="ERROR")
+          worker.work(burst=True, logging_level="ERROR")
           ids = sorted(key.decode().split(":")[2] for key in store.keys("rq:job:*"))
           print(json.dumps([id for id in ids if rq.job.Job(id, store).is_queued]))
 workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - no job is still queued when a worker has nothing left to do:
-      in the end: {run: [python3, night.py], at: api, finds: nothing, within: 2s}
+  - name: no job is still queued when a worker has nothing left to do
+    eventually: {run: [python3, night.py], service: api, expect: empty, within: 2s}
 time_limit: 10s

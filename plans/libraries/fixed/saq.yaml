@@ -36,8 +36,8 @@ workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - no job is left waiting:
-      in the end: {sql: "select count(*) from saq_jobs where status = 'queued'", finds: 0}
+  - name: no job is left waiting
+    eventually: {sql: "select count(*) from saq_jobs where status = 'queued'", expect: 0}
 time_limit: 10s
 rate: 4
 concurrency: 2

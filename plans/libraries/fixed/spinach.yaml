@@ -6,7 +6,7 @@ system:
     app:
       command: [python3, app.py, "{client}"]
       environment: {QUEUE_URL: "{queue}"}
-      nodes: 2
+      replicas: 2
       restart: always
       files:
         app.py: |
@@ -36,9 +36,9 @@ workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}", times: at least once, within: 240s}
+  - name: each job that was accepted is done
+    eventually:
+      {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 240s}
 driver: sim
 rate: 4
 time_limit: 15s

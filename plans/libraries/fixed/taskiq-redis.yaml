@@ -35,14 +35,14 @@ system:
               runner = asyncio.Runner()
               runner.run(broker.startup())
               HTTPServer(("", int(sys.argv[1])), Api).serve_forever()
-    worker: {<<: *app, command: [taskiq, worker, "app:broker", --workers, "1"], nodes: 2}
+    worker: {<<: *app, command: [taskiq, worker, "app:broker", --workers, "1"], replicas: 2}
 workload:
   operations:
     job: {post: "/{unique}"}
 properties:
-  - each job that was accepted is done:
-      in the end:
-        {redis: [ZRANGE, done, 0, -1], finds: "{job.unique}", times: at least once, within: 90s}
+  - name: each job that was accepted is done
+    eventually:
+      {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 90s}
 driver: sim
 rate: 4
 time_limit: 15s

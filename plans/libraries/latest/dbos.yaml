@@ -7,7 +7,7 @@ system:
       command: [python3, shop.py, "{client}", "{node}"]
       environment: {DATABASE_URL: "{db}"}
       restart: always
-      nodes: 2
+      replicas: 2
       files:
         shop.py: |
           import os, sys
@@ -41,8 +41,8 @@ workload:
   operations:
     order: {post: "/{id=unique}"}
 properties:
-  - each order is done:
-      in the end: {sql: select key from dbos.workflow_events, finds: "{order.id}", within: 90s}
+  - name: each order is done
+    eventually: {sql: select key from dbos.workflow_events, expect: {contains_each: "{order.id}"}, within: 90s}
 nemesis: {fault: kill, targets: [db, shop.one], interval: 3s}
 driver: sim
 time_limit: 10s

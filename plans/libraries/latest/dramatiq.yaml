@@ -33,13 +33,13 @@ system:
 
           if __name__ == "__main__":
               ThreadingHTTPServer(("", int(sys.argv[1])), Shop).serve_forever()
-    worker: {<<: *app, command: [dramatiq, shop, --processes, "1", --threads, "4"], nodes: 2}
+    worker: {<<: *app, command: [dramatiq, shop, --processes, "1", --threads, "4"], replicas: 2}
 workload:
   operations:
     order: {post: "/{id=unique}"}
 properties:
-  - each order is charged:
-      in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
+  - name: each order is charged
+    eventually: {redis: [SMEMBERS, charged], expect: {contains_each: "{order.id}"}, within: 60s}
 nemesis: {fault: kill, targets: [queue, worker.one], interval: 2s}
 driver: sim
 time_limit: 10s

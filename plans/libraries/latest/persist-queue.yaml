@@ -40,8 +40,8 @@ workload:
   operations:
     order: {post: "/{id=unique}"}
 properties:
-  - each order is charged:
-      in the end: {get: /, finds: "{order.id}"}
+  - name: each order is charged
+    eventually: {get: /, expect: {contains_each: "{order.id}"}}
 nemesis: {fault: kill, interval: 2s}
 thresholds: {min_ok_ops_during_faults: 0}
 driver: sim

@@ -8,7 +8,7 @@ system:
     db: {postgres: {setup: "create table charged (id int)"}}
     schema: &app
       command: [pgq, --pg-dsn, "{db}", install]
-      once: true
+      oneshot: true
       environment: {DATABASE_URL: "{db}"}
       files:
         shop.py: |
@@ -34,8 +34,8 @@ system:
                                 heartbeat_timeout=timedelta(seconds=5))
 
           asyncio.run(main())
-    worker: {<<: *app, command: [python3, shop.py], once: false, depends_on: schema,
-      restart: always, nodes: 2}
+    worker: {<<: *app, command: [python3, shop.py], oneshot: false, depends_on: schema,
+      restart: always, replicas: 2}
 workload:
   operations:
     order:
@@ -43,13 +43,13 @@ workload:
         insert into pgqueuer (priority, status, entrypoint, payload)
         values (0, 'queued', 'charge', convert_to('{id=unique}', 'utf8'))
 properties:
-  - each order is charged or held:
-      in the end:
-        sql: >-
-          select id from charged union
-          select convert_from(payload, 'utf8')::int from pgqueuer where status = 'failed'
-        finds: "{order.id}"
-        within: 60s
+  - name: each order is charged or held
+    eventually:
+      sql: >-
+        select id from charged union
+        select convert_from(payload, 'utf8')::int from pgqueuer where status = 'failed'
+      expect: {contains_each: "{order.id}"}
+      within: 60s
 nemesis: {fault: kill, targets: [db, worker.one], interval: 2s}
 driver: sim
 time_limit: 10s

@@ -8,7 +8,7 @@ system:
     c: *redis
     api:
       command: [python3, ids.py, "{client}", "{a}", "{b}", "{c}"]
-      nodes: 2
+      replicas: 2
       files:
         ids.py: |
           import sys
@@ -30,8 +30,8 @@ workload:
   operations:
     next: {post: /}
 properties:
-  - no number is given twice:
-      in the end: {redis: [ZRANGEBYSCORE, given, 2, +inf], at: a, finds: nothing}
+  - name: no number is given twice
+    eventually: {redis: [ZRANGEBYSCORE, given, 2, +inf], service: a, expect: empty}
 nemesis: {fault: kill, targets: [b, c], interval: 2s}
 driver: sim
 time_limit: 10s

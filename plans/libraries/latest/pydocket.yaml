@@ -7,7 +7,7 @@ system:
       command: [python3, shop.py, "{client}"]
       environment: {REDIS_URL: "{queue}"}
       restart: always
-      nodes: 2
+      replicas: 2
       files:
         shop.py: |
           import asyncio, logging, os, sys
@@ -46,8 +46,8 @@ workload:
   operations:
     order: {post: /orders, json: {id: "{unique}", customer: "{1..3}", wait: "{0..1}"}}
 properties:
-  - each order is charged:
-      in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
+  - name: each order is charged
+    eventually: {redis: [SMEMBERS, charged], expect: {contains_each: "{order.id}"}, within: 60s}
 nemesis: {fault: kill, targets: shop.one, interval: 2s}
 driver: sim
 time_limit: 10s

@@ -47,15 +47,15 @@ system:
               app.cleanup_ctx.append(connected)
               app.router.add_post("/orders", order)
               web.run_app(app, port=int(sys.argv[1]))
-    worker: {<<: *app, command: [streaq, run, "shop:worker"], nodes: 2}
+    worker: {<<: *app, command: [streaq, run, "shop:worker"], replicas: 2}
 workload:
   operations:
     order: {post: /orders, json: "{id=unique}"}
 properties:
-  - each order is charged:
-      in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
-  - each order is shipped:
-      in the end: {redis: [SMEMBERS, shipped], finds: "{order.id}", within: 60s}
+  - name: each order is charged
+    eventually: {redis: [SMEMBERS, charged], expect: {contains_each: "{order.id}"}, within: 60s}
+  - name: each order is shipped
+    eventually: {redis: [SMEMBERS, shipped], expect: {contains_each: "{order.id}"}, within: 60s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: sim
 time_limit: 10s

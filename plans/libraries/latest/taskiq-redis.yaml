@@ -37,13 +37,13 @@ system:
               app.on_startup.append(lambda app: broker.startup())
               app.router.add_post("/orders", order)
               web.run_app(app, port=int(sys.argv[1]))
-    worker: {<<: *app, command: [taskiq, worker, "shop:broker", --workers, "1"], nodes: 2}
+    worker: {<<: *app, command: [taskiq, worker, "shop:broker", --workers, "1"], replicas: 2}
 workload:
   operations:
     order: {post: /orders, json: "{id=unique}"}
 properties:
-  - each order is charged:
-      in the end: {redis: [SMEMBERS, charged], finds: "{order.id}", within: 60s}
+  - name: each order is charged
+    eventually: {redis: [SMEMBERS, charged], expect: {contains_each: "{order.id}"}, within: 60s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: sim
 time_limit: 10s

@@ -18,11 +18,12 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
+from weaklink.harness.contracts.requests import Command
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, Unsure
 from weaklink.systems.external.clients.template import READS, words_at, words_of
-from weaklink.systems.external.placeholders import Command, arguments
+from weaklink.systems.external.placeholders import arguments
 
 LONGEST = 1 << 26  # bytes of an answer
 LOOK_EVERY = 0.02  # seconds between looks whether a program has begun
@@ -33,13 +34,10 @@ MOST_SILENT = 2  # operations in a row in which nothing was heard of a program: 
 class ByLines:
     """A client in any language: a process for each client."""
 
-    def __init__(self, command: Command, does: list[str]) -> None:
-        if not does:
-            raise ValueError("client.does: the operations of this client are missing")
-        self.supports = frozenset(does)
+    def __init__(self, command: Command, operations: list[str]) -> None:
+        self.supports = frozenset(operations)
         self.reads = self.supports & READS
         self.command = command
-        self._words(NodeAddress("n1", "", {"client": 0}))
 
     async def open(self, place: NodeAddress) -> ExternalClient:
         """A client whose program has begun to read what it is asked. Raises InfrastructureError."""
@@ -52,7 +50,7 @@ class ByLines:
         return client
 
     def _words(self, place: NodeAddress) -> list[str]:
-        return arguments("client.command", self.command, words_at(place))
+        return arguments(self.command, words_at(place))
 
 
 class LinesClient:

@@ -13,13 +13,12 @@ from weaklink.harness.contracts.external_system import ExternalClient, NodeAddre
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, granted
-from weaklink.systems.external.clients.template import READS, TAKES, example, filled, words_of
+from weaklink.systems.external.clients.template import READS, TAKES, filled, words_of
 
 
 class ByRedis:
     """Words of a command by operation, as one types them. `follow` says whether clients go on to
-    the node that another one names (MOVED, in a cluster), whose place `find` gives. `known` are an
-    example of the words of operations that are not ours."""
+    the node that another one names (MOVED, in a cluster), whose place `find` gives."""
 
     def __init__(
         self,
@@ -27,17 +26,11 @@ class ByRedis:
         follow: bool = False,
         find: Callable[[str], NodeAddress | None] = lambda name: None,
         password: str = "",
-        known: Mapping[str, Any] | None = None,
     ) -> None:
         self.supports = frozenset(commands)
         self.reads = self.supports & READS
         self.commands, self.follow, self.find = commands, follow, find
         self.password = password
-        for f, command in commands.items():
-            try:
-                filled(command, example(f) if known is None else known)
-            except ValueError as error:
-                raise ValueError(f"client.redis.{f}: {error}") from None
 
     async def open(self, place: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""

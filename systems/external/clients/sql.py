@@ -7,15 +7,16 @@ COMMIT nothing was done, and after it the database's own table says what is cert
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from decimal import Decimal
 from typing import Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, field
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op
 from weaklink.systems.external import galera, postgres, sql
@@ -24,8 +25,9 @@ from weaklink.systems.external.clients.template import (
     READS,
     TAKES,
     WORD,
-    example,
+    check_placeholders,
     filled,
+    with_paths,
     words_at,
     words_of,
     written,
@@ -81,37 +83,57 @@ class Statement(Struct, frozen=True):
         ]
 
 
+class SqlClientOptions(Options):
+    """SQL clients. Every other key is an operation, with its statement or its transaction.
+
+    Attributes:
+        url: The URL of a node: `postgresql://USER:PASSWORD@{address}:{client}/DATABASE`, or
+            `mysql://...`.
+        setup: Statements that run once, before the clients start.
+        node: Send all clients to this node, such as a primary.
+    """
+
+    url: str
+    setup: OneOrMany[str] = ()
+    node: str = ""
+    statements: ExtraKeys[str | list[str]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        if self.url.partition("://")[0] not in DRIVERS:
+            expected = "postgresql://USER:PASSWORD@{address}:{client}/DATABASE or mysql://..."
+            raise OptionError(("url",), f"expected {expected}, got {self.url!r}")
+
+
+def check_statements(
+    path: OptionPath, statements: str | list[str], known: Collection[str]
+) -> Iterator[OptionError]:
+    """Yield the errors in the placeholders of SQL statements."""
+    for at, text in with_paths(path, statements):
+        try:
+            values = Statement.of(text).values
+        except ValueError as error:
+            yield OptionError(at, str(error))
+        else:
+            yield from check_placeholders(at, " ".join(values), known)
+
+
 class BySql:
-    """Statements by operation; beside them the `url` of a node, statements of `setup`, which run
-    once, before the clients begin, and the `node` to which all clients go, whichever is theirs.
-    `find` gives that node's place. `known` are an example of the words of operations that are not
-    ours."""
+    """Creates SQL clients. `find` returns the address of the node that `options.node` names."""
 
     def __init__(
         self,
-        given: Mapping[str, str | list[str]],
+        options: SqlClientOptions,
         find: Callable[[str], NodeAddress | None] = lambda name: None,
-        known: Mapping[str, Any] | None = None,
     ) -> None:
-        calls = {f: text if isinstance(text, list) else [text] for f, text in given.items()}
-        self._url = "".join(calls.pop("url", []))
-        self._setup = calls.pop("setup", [])
-        self.node, self._find = "".join(calls.pop("node", [])), find
-        scheme = self._url.partition("://")[0]
-        if scheme not in DRIVERS:
-            what = "postgresql://USER:PASSWORD@{address}:{client}/DATABASE, or mysql://..."
-            raise ValueError(f"client.sql.url: expected {what}, got {self._url!r}")
-        self.library, self._connect = DRIVERS[scheme]
-        self.supports = frozenset(calls)
+        self._url, self._setup = options.url, options.setup
+        self.node, self._find = options.node, find
+        self.library, self._connect = DRIVERS[self._url.partition("://")[0]]
+        self.supports = frozenset(options.statements)
         self.reads = self.supports & READS
-        self._calls: dict[str, list[Statement]] = {}
-        for f, texts in calls.items():
-            try:
-                self._calls[f] = [Statement.of(text) for text in texts]
-                for statement in self._calls[f]:
-                    statement.filled(example(f) if known is None else known)
-            except ValueError as error:
-                raise ValueError(f"client.sql.{f}: {error}") from None
+        self._calls = {
+            f: [Statement.of(text) for text in (texts if isinstance(texts, list) else [texts])]
+            for f, texts in options.statements.items()
+        }
 
     async def log_in(self, place: NodeAddress) -> None:
         """Connect and leave again: a port that is open may belong to a server that still starts.

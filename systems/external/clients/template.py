@@ -5,15 +5,25 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Collection, Iterator, Mapping
+from typing import Annotated, Any, TypeVar
 from urllib.parse import quote
 
-from msgspec import UNSET
+from msgspec import UNSET, Meta
 
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 
+T = TypeVar("T")
+
+# The operations of the built-in workloads. A user's own workload may use any other name.
+_OPERATIONS = (
+    "read", "write", "cas", "add", "elements", "enqueue", "dequeue", "drain", "acquire", "release",
+    "transfer",
+)  # fmt: skip
+ClientOperation = Annotated[str, Meta(examples=list(_OPERATIONS))]
 READS = frozenset(("read", "get", "elements"))  # operations that change nothing, by their names
 TAKES = frozenset(("dequeue", "drain", "acquire"))  # those that change something and are told what
 BASE64 = ":base64"
@@ -64,6 +74,36 @@ def _word(name: str, words: Mapping[str, Any]) -> Any:
         known = f"there are {', '.join(words)}" if words else "there are no words"
         raise ValueError(f"{{{name}}} is not known here: {known}. The text is {{{{{name}}}}}")
     return words[name]
+
+
+def check_placeholders(
+    path: OptionPath, template: Any, known: Collection[str]
+) -> Iterator[OptionError]:
+    """Yield an error for each unknown placeholder in a string, or in nested lists and mappings.
+
+    >>> [it.path for it in check_placeholders(("json",), {"a": ["{key}", "{vaule}"]}, ["key"])]
+    [('json', 'a', 1)]
+    """
+    if isinstance(template, Mapping):
+        for key, value in template.items():
+            yield from check_placeholders((*path, key), key, known)
+            yield from check_placeholders((*path, key), value, known)
+    elif isinstance(template, list):
+        for index, value in enumerate(template):
+            yield from check_placeholders((*path, index), value, known)
+    elif isinstance(template, str):
+        for name in dict.fromkeys(match[2] for match in WORD.finditer(template)):
+            if name and name not in known:
+                hint = nearest(name, known) if known else "none are available here"
+                message = f"unknown placeholder {{{name}}} (literal: {{{{{name}}}}}): {hint}"
+                yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+
+
+def with_paths(path: OptionPath, items: T | list[T]) -> list[tuple[OptionPath, T]]:
+    """Pair each item of an option that is one item or a list with the path that the plan has."""
+    if isinstance(items, list):
+        return [((*path, index), item) for index, item in enumerate(items)]
+    return [(path, items)]
 
 
 def words_at(place: NodeAddress) -> dict[str, Any]:

@@ -8,9 +8,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from msgspec import Struct
-
 from weaklink.harness.base.errors import shortened
+from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
@@ -23,7 +22,9 @@ from weaklink.systems.external.clients.template import (
     READS,
     TAKES,
     WORD,
+    check_placeholders,
     example,
+    with_paths,
     words_of,
     written,
 )
@@ -31,20 +32,25 @@ from weaklink.systems.external.clients.template import (
 END = re.compile("\r?\n")
 
 
-class Text(Struct, frozen=True, forbid_unknown_fields=True):
-    """A request: what to `send`, and the `answer` of a program that did it. `missing` are answers
-    that say that there is no value, `refused` those that say that nothing was done.
+class TextRequest(Options):
+    """A request in a line-based protocol.
 
-    A word in an answer that the operation does not have, such as {value} of a read, is what the
-    program says there; later requests of the same operation may use it. {size} is the length in
-    bytes of the line that follows, or of a {value} on its own line: where an answer has it, the
-    value is read by it, whatever is in it. Lines end as the protocols of the internet have it,
-    unless `send` has an end of its own: "get {key}\\n"."""
+    A placeholder in a response that the operation does not define, such as `{value}` in a read,
+    captures what the server sends there. Later requests of the operation may use it. `{size}` is
+    the length in bytes of the next line, or of `{value}` on the same line; if a response has it,
+    exactly that many bytes are read as the value.
+
+    Attributes:
+        send: The text to send. Lines end with CRLF, unless the text ends with a newline.
+        response: The response to a successful request.
+        not_found_on: Responses that mean that there is no value.
+        fail_on: Responses that mean that the request had no effect.
+    """
 
     send: str
-    answer: str
-    missing: str | list[str] = []
-    refused: str | list[str] = []
+    response: str
+    not_found_on: OneOrMany[str] = ()
+    fail_on: OneOrMany[str] = ()
 
     def sent(self, words: Mapping[str, Any]) -> bytes:
         """The request with the words of an operation. Raises ValueError."""
@@ -58,26 +64,25 @@ class Text(Struct, frozen=True, forbid_unknown_fields=True):
         return sent.encode()
 
 
+def check_text_requests(
+    path: OptionPath, requests: TextRequest | list[TextRequest], f: str
+) -> Iterator[OptionError]:
+    """Yield the errors in the placeholders of the requests of the operation `f`."""
+    captured: list[str] = []
+    for at, request in with_paths(path, requests):
+        yield from check_placeholders((*at, "send"), request.send, [*example(f), *captured, "size"])
+        captured += [match[2] for match in WORD.finditer(request.response) if match[2]]
+    if f in READS | TAKES - {"acquire"} and "value" not in captured:
+        yield OptionError((*at, "response"), "write {value} where the server sends the value")
+
+
 class ByText:
     """Requests by operation."""
 
-    def __init__(self, calls: Mapping[str, Text | list[Text]]) -> None:
+    def __init__(self, calls: Mapping[str, TextRequest | list[TextRequest]]) -> None:
         self.supports = frozenset(calls)
         self.reads = self.supports & READS
         self.calls = {f: call if isinstance(call, list) else [call] for f, call in calls.items()}
-        for f, requests in self.calls.items():
-            words, told = example(f), set[str]()
-            try:
-                if not requests:
-                    raise ValueError("expected a request, got an empty list")
-                for call in requests:
-                    call.sent(words)
-                    told |= {match[2] for match in WORD.finditer(call.answer) if match[2]}
-                    words = dict.fromkeys(told, 1) | words
-                if f in READS | TAKES - {"acquire"} and "value" not in told:
-                    raise ValueError("answer: write {value} where the program says it")
-            except ValueError as error:
-                raise ValueError(f"client.text.{f}: {error}") from None
 
     async def open(self, place: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
@@ -123,16 +128,16 @@ class TextClient:
                 await self.close()
         return ok(op, _value(op, told), node=self._place.name)
 
-    async def _answer(self, call: Text, words: Mapping[str, Any]) -> dict[str, str] | None:
+    async def _answer(self, call: TextRequest, words: Mapping[str, Any]) -> dict[str, str] | None:
         """What the program said in the place of each word that is not known; None where there is no
         value. Raises Refused and Unsure."""
-        first, *more = END.split(call.answer.rstrip("\r\n"))
+        first, *more = END.split(call.response.rstrip("\r\n"))
         line = await self._line()
         found = _found(first, line, words)
         if found is None:
-            if any(_found(text, line, words) is not None for text in _texts(call.missing)):
+            if any(_found(text, line, words) is not None for text in call.not_found_on):
                 return None
-            if any(_found(text, line, words) is not None for text in _texts(call.refused)):
+            if any(_found(text, line, words) is not None for text in call.fail_on):
                 raise Refused("refused", line)
             raise Unsure("odd-answer", shortened(line, 200))
         for template in more:
@@ -156,10 +161,6 @@ class TextClient:
         if self._writer is not None:
             self._writer.close()
             self._writer = None
-
-
-def _texts(given: str | list[str]) -> list[str]:
-    return given if isinstance(given, list) else [given]
 
 
 def _found(template: str, line: str, words: Mapping[str, Any]) -> dict[str, str] | None:

@@ -40,7 +40,7 @@ def test_nodes_reach_themselves_and_others_at_localhost_wherever_they_listen(
     options = {
         "files": {"asks.py": ASKS},
         "command": [sys.executable, "asks.py", at, "{client}", "{peers}"],
-        "member": "{client}",
+        "peer_format": "{client}",
         "client": {"http": {"read": {"get": "/all"}}},
         "timeout": "20s",
     }
@@ -103,7 +103,7 @@ def test_nodes_reach_others_at_ports_and_addresses_that_no_plan_names(tmp_path: 
     options = {
         "files": {"derives.py": DERIVES},
         "command": [sys.executable, "derives.py", "{client},{peers}"],
-        "member": "{client}",
+        "peer_format": "{client}",
         "client": {"http": {"read": {"get": "/"}}},
         "timeout": "20s",
     }

@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 import weaklink
+from tests.support.builders.programs import make_program
 from tests.support.live.slow_machine import observed
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
@@ -27,7 +28,6 @@ from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.plan.schema import Named
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.testing.scenario import Act, Look, Rest, tell
-from weaklink.systems.external.program import Program
 
 pytestmark = pytest.mark.live
 
@@ -110,7 +110,7 @@ def test_a_log_that_does_not_say_that_the_node_serves_is_named(
 ) -> None:
     monkeypatch.chdir(ROOT)
     plan = load_plan(PLAN)
-    never = {**plan.system.options, "ready": {"log": "elected"}, "wait": "1s"}
+    never = {**plan.system.options, "healthcheck": {"log": "elected"}, "startup_timeout": "1s"}
     with pytest.raises(
         InfrastructureError, match=r"not ready in 1 s \(its log does not say 'elected'\)"
     ):
@@ -172,7 +172,11 @@ def test_a_program_that_listens_elsewhere_is_told_where(
         "import socket, time\nit = socket.create_server(('127.0.0.1', 0))\ntime.sleep(60)\n"
     )
     client = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}"}}}
-    system = {"command": [sys.executable, "deaf.py", "{client}"], "client": client, "wait": "3s"}
+    system = {
+        "command": [sys.executable, "deaf.py", "{client}"],
+        "client": client,
+        "startup_timeout": "3s",
+    }
     plan = {"system": system, "nodes": 1, "driver": "live", "workload": "register"}
     with pytest.raises(
         InfrastructureError, match=r"it listens at port \d+, and not at \d+, which it was"
@@ -205,7 +209,7 @@ def test_a_client_may_be_in_any_language(
     if file.endswith(".go"):
         subprocess.run(["go", "build", "-o", tmp_path / "client", file], check=True)
         file = str(tmp_path / "client")
-    client = {"command": [*command[:-1], file], "does": ["read", "write"]}
+    client = {"command": [*command[:-1], file], "operations": ["read", "write"]}
     system = Named(plan.system.name, {**plan.system.options, "client": client})
     calm = replace(plan, system=system, nemesis=(), rate=10, concurrency=3)
     assert observed(calm, tmp_path).results["linearizable"].verdict == "valid"
@@ -227,8 +231,8 @@ HTTPServer(("", int(sys.argv[1])), Private).serve_forever()
         "files": {"private.py": private},
         "command": [sys.executable, "private.py", "{client}"],
         "client": {"http": {"read": {"get": "/"}}},
-        "ready": {"get": "/"},
-        "wait": "10s",
+        "healthcheck": {"get": "/"},
+        "startup_timeout": "10s",
     }
 
     def story() -> Any:
@@ -267,7 +271,7 @@ WAITING = {
     "files": {"waits.py": WAITS},
     "command": [sys.executable, "waits.py", "{address}", "{client}", "{peer}", "{peers}"],
     "ports": ["client", "peer"],
-    "member": "{address}:{peer}",
+    "peer_format": "{address}:{peer}",
     "client": {"http": {"read": {"get": "/"}}},
 }
 
@@ -289,7 +293,7 @@ def test_files_are_found_in_what_a_shell_is_given_too(
 ) -> None:
     monkeypatch.chdir(ROOT)
     words = ["sh", "-c", "exec python3 docs/examples/kvd.py --port {client} no/file ./{node}"]
-    made = Program(1, command=words, client=WAITING["client"])
+    made = make_program(1, command=words, client=WAITING["client"])
     me = NodeAddress("n1", "h", {"client": 1})
     launch = made.launch(me, {"n1": me}, "/f")
     assert launch.argv[2] == f"exec python3 {ROOT}/docs/examples/kvd.py --port 1 no/file ./n1"
@@ -349,9 +353,9 @@ def test_nodes_join_the_first_once_it_is_ready(tmp_path: Path) -> None:
     options = {
         "files": {"joins.py": JOINS},
         "command": [sys.executable, "joins.py", "{address}", "{client}", "{n1}", "{data}/log"],
-        "member": "{address}:{client}",
+        "peer_format": "{address}:{client}",
         "join": {"get": "/join?{node}", "node": "n1"},
-        "after": ["sh", "-c", 'echo all >> "$0"', str(tmp_path / "after")],
+        "post_start": ["sh", "-c", 'echo all >> "$0"', str(tmp_path / "after")],
         "client": {"http": {"read": {"get": "/"}}},
     }
 

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.properties import ALWAYS, IN_THE_END, Promise
+from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.drivers.live import clocks
 from weaklink.harness.drivers.live.property_queries import Questions
 from weaklink.harness.history.op import Op
@@ -40,11 +41,15 @@ def test_a_long_wait_takes_few_questions_and_what_always_holds_is_asked_after_it
         await asyncio.sleep(takes)
         return 1
 
-    promises = [Promise("late", IN_THE_END, {}, within=100 * SECOND), Promise("ever", ALWAYS, {})]
+    query = ServiceRequest(get="/")
+    promises = [
+        QueryProperty("late", PropertyKind.EVENTUALLY, query, within=100 * SECOND),
+        QueryProperty("ever", PropertyKind.ALWAYS, query),
+    ]
     clock, loop = clocks.RunClock(), asyncio.SelectorEventLoop(hurried)
     clock.begin(0)
     monkeypatch.setattr(loop, "time", lambda: hurried.now)
-    asking = Questions(promises, SimpleNamespace(ask=ask), {}, clock, lines.append)  # type: ignore[arg-type]
+    asking = Questions(promises, SimpleNamespace(run_query=ask), {}, clock, lines.append)  # type: ignore[arg-type]
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(asking.ask_in_the_end())
     assert [line.value["promise"] for line in lines] == ["late", "ever"]

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.programs import make_program
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Mend, Shape
 from weaklink.harness.drivers.live import infrastructure
@@ -21,7 +22,6 @@ from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import Relayed
 from weaklink.harness.testing.scenario import Act, Do, tell
-from weaklink.systems.external.program import Program
 
 HERE = "127.0.0.1"
 OWN_NETWORKS = pytest.mark.needs("networks of programs and databases")
@@ -189,7 +189,7 @@ def test_only_who_is_cut_off_cannot_connect_to_a_node_that_all_know_by_one_addre
         "files": {"connects.py": CONNECTS},
         "command": [sys.executable, "connects.py", "{address}:{client}", "{each_peer}"],
         "environment": {"KNOWN_AS": "{address}:{public_client}"},
-        "member": "{address}:{client}",
+        "peer_format": "{address}:{client}",
         "client": {"http": {"read": {"get": "/"}}},
         "timeout": "20s",
     }
@@ -262,5 +262,5 @@ def test_nodes_go_by_their_addresses_only_if_they_are_told_them(
     member: str, told: str, by_name: bool
 ) -> None:
     asked = {"http": {"read": {"get": "/"}}}
-    program = Program(command=["true", "{client}", told], member=member, client=asked)
+    program = make_program(command=["true", "{client}", told], peer_format=member, client=asked)
     assert program.capabilities.supports_peer_aliases is by_name

@@ -105,7 +105,7 @@ def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -
         f"import runpy; sys.argv.insert(1, {dump('node')[2]!r}); "
         f"runpy.run_path({dump('node')[1]!r}); del sys.argv[1]",
         {"environment": {"NAMED": "1"}},
-        {"migrate": {"command": [*dump("job"), "${PASSWORD}"], "once": True}},
+        {"migrate": {"command": [*dump("job"), "${PASSWORD}"], "oneshot": True}},
         workload={"operations": {"ping": {"get": "/"}, "call": {"run": dump("client")}}},
         nemesis=[{"fault": "exec", "command": dump("fault"), "at": "100ms"}],
         concurrency=1,

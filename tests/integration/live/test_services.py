@@ -18,14 +18,14 @@ pytestmark = pytest.mark.live
 
 HTTP = {
     "enqueue": {"post": "/push", "json": {"job": "{value}"}},
-    "dequeue": {"post": "/pop", "value": "job", "missing": 404},
+    "dequeue": {"post": "/pop", "value_path": "job", "not_found_on": 404},
     "transfer": {
         "post": "/pay",
         "json": {"from": "{from}", "to": "{to}", "amount": "{amount}"},
-        "refused": 409,
+        "fail_on": 409,
     },
-    "acquire": {"post": "/lock", "value": "token", "refused": 423},
-    "release": {"post": "/unlock", "json": {"token": "{token}"}, "refused": 409},
+    "acquire": {"post": "/lock", "value_path": "token", "fail_on": 423},
+    "release": {"post": "/unlock", "json": {"token": "{token}"}, "fail_on": 409},
     "add": {"post": "/increment"},
 }
 SERVICES: dict[str, Any] = {
@@ -37,7 +37,7 @@ SERVICES: dict[str, Any] = {
 
 
 def came(name: str, results: Path, bug: str = "") -> RunResult:
-    reads = {"post": "/balances"} if name == "bank" else {"post": "/value", "value": "value"}
+    reads = {"post": "/balances"} if name == "bank" else {"post": "/value", "value_path": "value"}
     system = {
         "command": [
             sys.executable,

@@ -60,7 +60,7 @@ def pair(bad: str = "", **more: Any) -> dict[str, Any]:
     program = {
         "command": [sys.executable, "program.py", "{client}"],
         "files": {"program.py": PROGRAM},
-        "ready": {"get": "/"},
+        "healthcheck": {"get": "/"},
     }
     environment = {"STORE": "{store}", "BAD": bad}
     return {
@@ -68,24 +68,32 @@ def pair(bad: str = "", **more: Any) -> dict[str, Any]:
         "system": {
             "services": {
                 "store": program,
-                "seed": {"command": ["sh", "-c", "test {store_port} -gt 0"], "once": True},
-                "api": {**program, "environment": environment, "nodes": 2, "depends_on": "store"},
+                "seed": {"command": ["sh", "-c", "test {store_port} -gt 0"], "oneshot": True},
+                "api": {
+                    **program,
+                    "environment": environment,
+                    "replicas": 2,
+                    "depends_on": "store",
+                },
             },
             "timeout": "3s",
         },
         "workload": {
-            "operations": {"note": {"post": "/", "json": {"id": "{unique}"}, "at": "api"}}
+            "operations": {"note": {"post": "/", "json": {"id": "{unique}"}, "service": "api"}}
         },
         "properties": [
             {
-                "what was noted is kept": {
-                    "in the end": {"get": "/", "at": "store", "finds": "{note.id}", "within": "3s"}
-                }
+                "name": "what was noted is kept",
+                "eventually": {
+                    "get": "/",
+                    "service": "store",
+                    "expect": {"contains_each": "{note.id}"},
+                    "within": "3s",
+                },
             },
             {
-                "the store answers": {
-                    "always": {"get": "/?", "at": "store", "finds": {"at least": 0}}
-                }
+                "name": "the store answers",
+                "always": {"get": "/?", "service": "store", "expect": {"min": 0}},
             },
         ],
         "driver": "live",

@@ -190,10 +190,10 @@ workload:
     turn: {sql: update turns set n = n + 1}
     look: {sql: select count(*) from pg_stat_activity}
 properties:
-  - nobody draws a number while another statement does:
-      always: {sql: select n from gaps where n > 0, finds: nothing}
-  - each turn is counted:
-      in the end: {sql: select n from turns, finds: "{turn.count}"}
+  - name: nobody draws a number while another statement does
+    always: {sql: select n from gaps where n > 0, expect: empty}
+  - name: each turn is counted
+    eventually: {sql: select n from turns, expect: "{turn.count}"}
 driver: sim
 rate: 100
 time_limit: 2s

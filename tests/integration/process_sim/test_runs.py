@@ -56,7 +56,7 @@ def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def store(first: str = "", each: str = "", system: Any = None, **more: Any) -> Plan:
     """A plan for a store of one value, which does this `first`, and that at `each` request."""
-    read = {"send": "get\n", "answer": "is {value}\n", "missing": "none\n"}
+    read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none\n"}
     plan = {
         "system": {
             "command": [sys.executable, "store.py", "{client}", "{data}"],

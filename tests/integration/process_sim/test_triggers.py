@@ -58,7 +58,7 @@ def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
     """Simulated, no time passes while it saves. Live that takes a while, as it would with much."""
-    read = {"send": "get\n", "answer": "is {value}\n", "missing": "none"}
+    read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none"}
     how = str(int(is_mended)), "0.2" if driver == "live" else "0"
     plan = {
         "system": {

@@ -17,6 +17,7 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 import pytest
 
+from tests.support.builders.programs import client_options, make_program, option_errors
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import NodeAddress
@@ -24,62 +25,64 @@ from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live.hosts.probe import modules
 from weaklink.harness.history.op import invoke
 from weaklink.systems.external import protocol_detection
-from weaklink.systems.external.client_config import Asking, asking
-from weaklink.systems.external.clients.http import Http
+from weaklink.systems.external.client_config import ClientOptions, client_factory
 from weaklink.systems.external.clients.http_transport import Connection
-from weaklink.systems.external.program import Program, Spec
+from weaklink.systems.external.program_options import ProgramOptions
 
 READ = {"http": {"read": {"get": "/{key}"}}}
 
 
 @pytest.mark.parametrize(
-    ("options", "wrong"),
+    ("options", "path", "code"),
     [
-        ({"command": ["x"]}, "client: "),
-        ({"command": ["x", "{prot}"], "client": READ}, "{prot} is not known here: there are node,"),
-        ({"command": ["x"], "client": READ, "ports": ["http"]}, "ports: .*'client' among them"),
-        (
-            {"command": ["x"], "client": {"http": {"read": {"gett": "/"}}}},
-            "client.http.*'get'?",
-        ),
-        (
-            {"command": ["x"], "client": {"text": {"cas": [{"send": "", "expect": "{old}"}]}}},
-            "client.text.cas: unknown key 'expect': one of answer, missing, refused, send",
-        ),
-        (
-            {"command": ["x"], "client": {**READ, "headers": {}}, "ready": {"headers": {}}},
-            "ready: unknown key 'headers': one of get, log",
-        ),
-        (
-            {"command": ["x"], "client": {"http": {"read": {"get": "/", "put": "/"}}}},
-            "client.http.read: expected one of get, put",
-        ),
-        (
-            {"command": ["x"], "client": {"http": {"write": {"put": "/{keys}"}}}},
-            "client.http.write: {keys} is not known here",
-        ),
-        (
-            {"command": ["x", "{client}"], "client": READ, "ready": {"log": "{node} is up"}},
-            "ready.log: {node} is not known here: there are no words. The text is {{node}}",
-        ),
-        (
-            {"command": ["x", "{client}"], "client": READ, "join": {"post": "/{nod}"}},
-            "join: {nod} is not known here",
-        ),
-        ({"command": ["x", "{client}"], "client": READ, "first": "n9"}, "first: there is no node"),
-        ({"command": ["x"], "client": {"command": ["y"]}}, "client.does: "),
-        ({"command": ["x"], "client": {**READ, "command": ["y"]}}, "got http and command"),
-        ({"command": ["x"], "client": READ}, "command: nothing tells a node where to listen"),
+        ({"client": None}, "client", "missing-key"),
+        ({"command": []}, "command", "out-of-range"),
+        ({"command": ["x"]}, "command", "invalid-value"),
+        ({"command": ["x", "{client}", "{prot}"]}, "command.2", "unknown-name"),
+        ({"command": ["x", "{client}", 1.10]}, "command.2", "wrong-type"),
+        ({"ports": ["http"]}, "ports", "invalid-value"),
+        ({"stop_signal": "TERM"}, "stop_signal", "invalid-value"),
+        ({"bootstrap_node": "n9"}, "bootstrap_node", "unknown-name"),
+        ({"peer_format": "{data}"}, "peer_format", "unknown-name"),
+        ({"url": "http://{n1}"}, "url", "unknown-name"),
+        ({"files": {"a.conf": "{nod}"}}, "files.a.conf", "unknown-name"),
+        ({"backup": ["cp", "{backup}", "{dta}"]}, "backup.2", "unknown-name"),
+        ({"role": {"get": "/", "names": {"{nod}": "leader"}}}, "role.names.{nod}", "unknown-name"),
+        ({"healthcheck": {"headers": {}}}, "healthcheck.headers", "unknown-key"),
+        ({"healthcheck": {"log": "{node} is up"}}, "healthcheck.log", "unknown-name"),
+        ({"join": {"post": "/{nod}"}}, "join.post", "unknown-name"),
+        ({"client": {"command": ["y"]}}, "client.operations", "missing-key"),
+        ({"client": {**READ, "command": ["y"]}}, "client", "conflict"),
+        ({"client": {"http": {"read": {"gett": "/"}}}}, "client.http.read.gett", "unknown-key"),
+        ({"client": {"http": {"read": {"get": "/", "put": "/"}}}}, "client.http.read", "conflict"),
+        ({"client": {"http": {"add": [{"put": "/{x}"}]}}}, "client.http.add.0.put", "unknown-name"),
+        ({"client": {"redis": {"read": ["GET", "{k}"]}}}, "client.redis.read.1", "unknown-name"),
     ],
 )
-def test_a_mistake_is_named_with_its_place(options: Any, wrong: str) -> None:
-    with pytest.raises(ValueError, match=wrong.replace("{", r"\{")):
-        Program(**options)
+def test_error_has_the_path_of_its_option(options: Any, path: str, code: str) -> None:
+    options = {"command": ["x", "{client}"], "client": READ, **options}
+    assert option_errors(lambda: make_program(**options)) == [(path, code)]
+
+
+def test_all_unknown_placeholders_are_reported() -> None:
+    options: Any = {"command": ["{a}", "{client}", "{b}"], "environment": {"C": "{c}"}}
+    errors = option_errors(lambda: make_program(client=READ, **options))
+    assert [path for path, _ in errors] == ["command.0", "command.2", "environment.C"]
+
+
+def test_shell_line_is_not_taken_for_a_missing_script(tmp_path: Path) -> None:
+    node = NodeAddress("n1", "h", {"client": 1})
+    line = "echo {client} && sh no/such.sh"
+    shell = make_program(1, command=["sh", "-c", line], client=READ)
+    assert shell.launch(node, {"n1": node}, str(tmp_path)).argv[2] == "echo 1 && sh no/such.sh"
+    script = make_program(1, command=["sh", "no/such.sh", "{client}"], client=READ)
+    with pytest.raises(InfrastructureError):
+        script.launch(node, {"n1": node}, str(tmp_path))
 
 
 def test_a_node_gets_its_words_and_the_addresses_at_which_others_are_reached() -> None:
     command = ["kvd", "--id={number}", "{address}:{client}", "{public_client}", "{peers}", "{data}"]
-    made = Program(2, command=command, client=READ, files={"a": "{members}"})
+    made = make_program(2, command=command, client=READ, files={"a": "{members}"})
     places = {
         name: NodeAddress(name, "h", {"client": port}) for name, port in (("n1", 11), ("n2", 12))
     }
@@ -91,7 +94,7 @@ def test_a_node_gets_its_words_and_the_addresses_at_which_others_are_reached() -
 Server = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
-def done(spec: Asking, answer: bytes, f: str = "read", value: Any = None) -> Any:
+def done(spec: ClientOptions, answer: bytes, f: str = "read", value: Any = None) -> Any:
     """What an operation comes to where the server says this, or closes the connection."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -102,7 +105,9 @@ def done(spec: Asking, answer: bytes, f: str = "read", value: Any = None) -> Any
     async def ask() -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            client = await asking(spec).open(NodeAddress("n1", "127.0.0.1", {"client": port}))
+            client = await client_factory(spec).open(
+                NodeAddress("n1", "127.0.0.1", {"client": port})
+            )
             op = await client.invoke(invoke(f, value, process=0, key=3))
             await client.close()
             return op.type, op.value if op.type == "ok" else op.error
@@ -114,11 +119,11 @@ def http(status: int, body: str = "") -> bytes:
     return f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
 
 
-KV = Asking(
+KV = client_options(
     http={
-        "read": Http(get="/{key}", value="data.0", missing=404),
-        "write": Http(put="/{key}", json={"v": "{value}"}),
-        "cas": Http(post="/", json=["{old}", "{new}"], refused=409),
+        "read": {"get": "/{key}", "value_path": "data.0", "not_found_on": 404},
+        "write": {"put": "/{key}", "json": {"v": "{value}"}},
+        "cas": {"post": "/", "json": ["{old}", "{new}"], "fail_on": 409},
     }
 )
 
@@ -146,12 +151,12 @@ def test_what_an_answer_by_http_means() -> None:
     ("body", "value"), [('{"found": false}', None), ('{"v": 5}', 5), ('{"v": null}', None)]
 )
 def test_a_status_of_success_may_also_come_where_there_is_no_value(body: str, value: Any) -> None:
-    calls = Asking(http={"read": Http(get="/{key}", value="v", missing=200)})
+    calls = client_options(http={"read": {"get": "/{key}", "value_path": "v", "not_found_on": 200}})
     assert done(calls, http(200, body)) == ("ok", value)
 
 
 def test_without_a_way_to_the_value_the_whole_body_is_it() -> None:
-    whole = Asking(http={"read": Http(get="/{key}")})
+    whole = client_options(http={"read": {"get": "/{key}"}})
     assert done(whole, http(200, "5\n")) == ("ok", 5)
     assert done(whole, http(200, '{"v": 5}')) == ("ok", {"v": 5})
 
@@ -166,7 +171,7 @@ def test_a_file_that_is_here_is_found_from_the_folders_of_nodes(
     Path("bin/run").chmod(0o755)  # a script, and no program that is installed
     options = ["--config=my.conf", "--config=own.conf", "bin/run"]
     command = ["python3", "store.py", "./store.py", "own.conf", "{client}", *options]
-    made = Program(1, command=command, client=READ, files={"own.conf": ""})
+    made = make_program(1, command=command, client=READ, files={"own.conf": ""})
     place = NodeAddress("n1", "h", {"client": 1})
     store = str(tmp_path / "store.py")
     assert made.launch(place, {"n1": place}, "").argv == (
@@ -183,23 +188,21 @@ def test_a_file_that_is_here_is_found_from_the_folders_of_nodes(
 
 def test_every_command_may_have_whole_numbers() -> None:
     some = ["x", "{client}", 1]
-    others = dict.fromkeys(("command", "join", "after", "backup", "restore"), some)
-    made = Program(1, client={"command": some, "does": ["read"]}, **others)  # type: ignore[arg-type]
+    others = dict.fromkeys(("command", "join", "post_start", "backup", "restore"), some)
+    made = make_program(1, client={"command": some, "operations": ["read"]}, **others)
     place = NodeAddress("n1", "h", {"client": 7})
     assert made.launch(place, {"n1": place}, "").argv == ("x", "7", "1")
     assert made.backup(place, {"n1": place}, "", "") == ["x", "7", "1"]
-    with pytest.raises(ValueError, match=r"command\[1\]: Expected `int \| str`, got `float`"):
-        Program(command=["x", 1.10], client=READ)
 
 
 def test_peers_may_be_arguments_of_their_own_and_a_list_of_json() -> None:
-    made = Program(
+    made = make_program(
         3,
         command=["x", "{client}", "--join={each_peer}", "{peers}"],
         client=READ,
         files={"{node}.json": '{"peers": {each_peer}, "{{node}}": {2}}'},
-        member="{address}:{client}",
-        separator=" ",
+        peer_format="{address}:{client}",
+        peer_separator=" ",
     )
     places = {f"n{i}": NodeAddress(f"n{i}", "h", {"client": i}) for i in (1, 2, 3)}
     launch = made.launch(places["n1"], places, "/f")
@@ -208,7 +211,7 @@ def test_peers_may_be_arguments_of_their_own_and_a_list_of_json() -> None:
 
 
 def test_what_an_answer_by_redis_protocol_means() -> None:
-    spec = Asking(redis={"read": ["GET", "k{key}"], "write": ["SET", "k{key}", "{value}"]})
+    spec = client_options(redis={"read": ["GET", "k{key}"], "write": ["SET", "k{key}", "{value}"]})
     assert done(spec, b"$1\r\n5\r\n") == ("ok", 5)
     assert done(spec, b"$-1\r\n") == ("ok", None)
     assert done(spec, b"*2\r\n:1\r\n$1\r\na\r\n") == ("ok", [1, "a"])
@@ -222,7 +225,7 @@ def test_what_an_answer_by_redis_protocol_means() -> None:
     assert done(spec, b"$x\r\n")[0] == "fail"
     assert done(spec, b"*2\r\n-ERR no\r\n:1\r\n", "write", 7)[0] == "info"  # in part
     assert done(spec, b"-MOVED 1 10.1.1.1:7\r\n", "write", 7)[0] == "fail"
-    follow = Asking(redis=spec.redis, follow=True)
+    follow = client_options(redis=spec.redis, follow_redirects=True)
     assert done(follow, b"-MOVED 1 10.1.1.1:7\r\n", "write", 7) == (
         "fail",
         ["not-leader", "it names 10.1.1.1:7, which is no node"],
@@ -242,13 +245,13 @@ def test_a_connection_that_is_closed_at_once_leaves_a_write_open(
 
 def test_a_key_in_base64_is_a_key() -> None:
     read = {"post": "/v3/kv/range", "json": {"key": "{key:base64}"}}
-    program = Program(command=["x", "{client}"], client={"http": {"read": read}})
+    program = make_program(command=["x", "{client}"], client={"http": {"read": read}})
     assert not program.client_settings.keyless_operations
 
 
 def test_a_program_is_called_by_its_own_name_though_a_shell_starts_it() -> None:
     command = ["sh", "-c", "test -d {data}/kv || mkdir {data}/kv; exec kvd --port {client}"]
-    assert Program(command=command, client=READ).name == "kvd"
+    assert make_program(command=command, client=READ).name == "kvd"
 
 
 def rest(path: str, method: str, wrap: Callable[[Any], str], *, by_query: bool = False) -> Any:
@@ -296,18 +299,18 @@ def test_the_usual_ways_to_read_and_write_are_found_out(monkeypatch: pytest.Monk
     nested = lambda value: json.dumps({"node": {"value": str(value)}})  # noqa: E731
     assert rest("/kv/", "PUT", str) == {
         "http": {
-            "read": {"get": "/kv/{key}", "missing": 404},
+            "read": {"get": "/kv/{key}", "not_found_on": 404},
             "write": {"put": "/kv/{key}", "json": {"value": "{value}"}},
         }
     }
     assert rest("/v2/keys/", "PUT", nested, by_query=True) == {
         "http": {
-            "read": {"get": "/v2/keys/k{key}", "value": "node.value", "missing": 404},
+            "read": {"get": "/v2/keys/k{key}", "value_path": "node.value", "not_found_on": 404},
             "write": {"put": "/v2/keys/k{key}?value={value}"},
         }
     }
     encoded = lambda value: json.dumps([{"Value": b64encode(b"%d" % value).decode()}])  # noqa: E731
-    assert rest("/v1/kv/k", "PUT", encoded)["http"]["read"]["value"] == "0.Value:base64"
+    assert rest("/v1/kv/k", "PUT", encoded)["http"]["read"]["value_path"] == "0.Value:base64"
     assert rest("/strange/", "POST", str) is None
 
 
@@ -319,7 +322,9 @@ def test_a_client_of_lines_may_end_and_be_replaced() -> None:
         "print(json.dumps({'id': 0, 'type': 'ok'}))\n"  # late, of an operation given up
         "print(json.dumps({'id': op['id'], 'type': 'ok', 'value': op['key']}))"
     )
-    way = asking(Asking(command=[sys.executable, "-c", code], does=["read", "write"]))
+    way = client_factory(
+        client_options(command=[sys.executable, "-c", code], operations=["read", "write"])
+    )
 
     async def ask() -> list[Any]:
         client = await way.open(NodeAddress("n1", "127.0.0.1", {"client": 1}))
@@ -332,7 +337,9 @@ def test_a_client_of_lines_may_end_and_be_replaced() -> None:
 
 def lines(code: str, *words: str) -> Any:
     """A way whose clients are this program."""
-    return asking(Asking(command=[sys.executable, "-c", code, *words], does=["read", "write"]))
+    return client_factory(
+        client_options(command=[sys.executable, "-c", code, *words], operations=["read", "write"])
+    )
 
 
 AT = NodeAddress("n1", "127.0.0.1", {"client": 1})
@@ -433,7 +440,7 @@ def test_a_node_says_its_role_or_who_leads(names: Any, says: str, role: str) -> 
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             me = NodeAddress("n1", "127.0.0.1", {"client": server.sockets[0].getsockname()[1]})
             asks = {"get": "/", "name": "who", "epoch": "term", "names": names}
-            made = Program(1, command=["x", "{client}"], client=READ, role=asks)
+            made = make_program(1, command=["x", "{client}"], client=READ, role=asks)
             made.launch(me, {"n1": me}, "")
             return await made.role(me)
 
@@ -443,13 +450,13 @@ def test_a_node_says_its_role_or_who_leads(names: Any, says: str, role: str) -> 
 def test_every_key_is_in_the_reference() -> None:
     page = (ROOT / "docs/reference/programs.md").read_text()
     keys = set(re.findall(r"\w+", " ".join(re.split("`+", page)[1::2])))  # in code
-    kinds: list[Any] = [Program.__init__, Spec]
+    kinds: list[Any] = [ProgramOptions]
     known: set[str] = set()
     while kinds:
         hints = get_type_hints(kinds.pop())
         known |= hints.keys()
         kinds += structs_in(hints.values())
-    assert known - {"nodes", "return"} <= keys
+    assert known - {"statements"} <= keys
 
 
 def structs_in(hints: Iterable[Any]) -> list[Any]:
@@ -462,15 +469,17 @@ def structs_in(hints: Iterable[Any]) -> list[Any]:
 
 
 def test_locks_transfers_and_queues_have_their_own_words_and_refusals() -> None:
-    calls = Asking(
+    calls = client_options(
         http={
-            "transfer": Http(post="/{from}/{to}", json={"amount": "{amount}"}, refused=409),
-            "acquire": Http(post="/lock?who={holder}", value="token", refused=409),
-            "release": Http(delete="/lock/{token}"),
-            "dequeue": Http(delete="/queue", missing=204, refused=404),
+            "transfer": {"post": "/{from}/{to}", "json": {"amount": "{amount}"}, "fail_on": 409},
+            "acquire": {"post": "/lock?who={holder}", "value_path": "token", "fail_on": 409},
+            "release": {"delete": "/lock/{token}"},
+            "dequeue": {"delete": "/queue", "not_found_on": 204, "fail_on": 404},
         }
     )
-    changed = Asking(http={"cas": Http(post="/{key}", json=["{old}", "{new}"], value="done")})
+    changed = client_options(
+        http={"cas": {"post": "/{key}", "json": ["{old}", "{new}"], "value_path": "done"}}
+    )
     assert done(changed, http(200, '{"done": true}'), "cas", [1, 2]) == ("ok", [1, 2])
     refused = done(changed, http(200, '{"done": false}'), "cas", [1, 2])
     assert refused == ("fail", "precondition-failed")
@@ -485,7 +494,9 @@ def test_locks_transfers_and_queues_have_their_own_words_and_refusals() -> None:
     assert done(calls, http(204), "dequeue") == ("ok", None)
     assert done(calls, http(404), "dequeue") == ("fail", "empty")
     assert done(calls, http(500), "dequeue")[0] == "info"
-    redis = Asking(redis={"acquire": ["SET", "{key}", "{holder}", "NX"], "read": ["HGETALL", "b"]})
+    redis = client_options(
+        redis={"acquire": ["SET", "{key}", "{holder}", "NX"], "read": ["HGETALL", "b"]}
+    )
     assert done(redis, b"+OK\r\n", "acquire") == ("ok", "OK")
     assert done(redis, b"$-1\r\n", "acquire") == ("fail", "busy")
     assert done(redis, b"*2\r\n$1\r\na\r\n$1\r\n5\r\n") == ("ok", {"a": 5})

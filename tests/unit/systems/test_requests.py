@@ -10,10 +10,10 @@ from typing import Any
 import httpx
 import pytest
 
+from tests.support.builders.programs import make_program
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.clients.http_transport import Connection
-from weaklink.systems.external.program import Program
 
 Answer = tuple[int, str, Any]  # status, Location, JSON
 
@@ -66,7 +66,7 @@ class Store:
             places = {
                 n: NodeAddress(n, "127.0.0.1", {"client": port}) for n, port in self.ports.items()
             }
-            program = Program(2, command=["x", "{client}"], client=client)
+            program = make_program(2, command=["x", "{client}"], client=client)
             program.launch(places["n1"], places, "")
             opened = await program.open_client("c0", "n1", places, lambda op: None, pinned=False)
             done = await opened.invoke(op)
@@ -93,7 +93,7 @@ WRITE = invoke("write", 5, process=0, key=3)
 def test_a_client_goes_on_to_the_leader_if_the_plan_says_so(follow: Any, refusal: Answer) -> None:
     put = {"write": {"put": "/{key}", "text": "{value}"}}
     store = Store({"n1 PUT /3": refusal, "n2 PUT /3": (200, "", None)})
-    done = store.does({"http": put, "follow": follow}, WRITE)
+    done = store.does({"http": put, "follow_redirects": follow}, WRITE)
     assert (done.type, done.node) == ("ok", "n2")
     assert store.asked == ["n1 PUT /3 5", "n2 PUT /3 5"]
     assert store.does({"http": put}, WRITE).type == ("fail" if follow is True else "info")
@@ -101,13 +101,13 @@ def test_a_client_goes_on_to_the_leader_if_the_plan_says_so(follow: Any, refusal
 
 def test_a_leader_that_is_no_node_is_named() -> None:
     store = Store({"n1 PUT /3": (307, "http://10.1.1.1:99/3", None)})
-    done = store.does({"http": {"write": {"put": "/{key}"}}, "follow": True}, WRITE)
+    done = store.does({"http": {"write": {"put": "/{key}"}}, "follow_redirects": True}, WRITE)
     assert done.error == ["not-leader", "it names http://10.1.1.1:99/3, which is no node"]
 
 
 def test_a_request_may_use_what_one_before_it_was_answered() -> None:
-    read = {"get": "/{key}", "keep": {"version": "meta.v"}, "missing": 404}
-    write = {"put": "/{key}?v={version}", "json": {"v{key}": "{value}"}, "refused": 409}
+    read = {"get": "/{key}", "capture": {"version": "meta.v"}, "not_found_on": 404}
+    write = {"put": "/{key}?v={version}", "json": {"v{key}": "{value}"}, "fail_on": 409}
     client = {"http": {"write": [read, write]}, "headers": {"Authorization": "Bearer x"}}
     there = {"n1 GET /3": (200, "", {"meta": {"v": 7}})}
     store = Store({**there, "n1 PUT /3?v=7": (200, "", None)})
@@ -124,7 +124,12 @@ def test_a_request_may_use_what_one_before_it_was_answered() -> None:
 def test_a_compare_and_set_may_be_a_read_and_a_write_of_that_version(
     held: Any, comes_to: str
 ) -> None:
-    read = {"get": "/{key}", "value": "v", "expect": "{old}", "keep": {"at": "headers.location"}}
+    read = {
+        "get": "/{key}",
+        "value_path": "v",
+        "expect": "{old}",
+        "capture": {"at": "headers.location"},
+    }
     client = {"http": {"cas": [read, {"put": "/{key}?at={at}", "text": "{new}"}]}}
     store = Store({"n1 GET /3": (200, "v7", {"v": held}), "n1 PUT /3?at=v7": (200, "", None)})
     done = store.does(client, invoke("cas", (1, 2), process=0, key=3))

@@ -8,24 +8,28 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.programs import make_program, option_errors
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.clients.sql import DRIVERS, POSTGRES, BySql
-from weaklink.systems.external.program import Program
+from weaklink.systems.external.clients.sql import DRIVERS, POSTGRES, BySql, SqlClientOptions
 from weaklink.systems.external.sql import Failed, SqlClient
 
 URL = {"url": "postgresql://me@{address}:{client}/postgres"}
 SPEECH = BySql(
-    {
-        **URL,
-        "read": "select v from kv where k = {key}",
-        "write": "update kv set v = {value} where k = 'k{key}'",
-        "cas": "update kv set v = {new} where k = {key} and v = {old}",
-        "transfer": ["update a set b = b - {amount} where id = {from}", "update a set b = 0"],
-        "acquire": "select pg_try_advisory_lock({key})",
-        "dequeue": "delete from job returning v",
-    }
+    convert_options(
+        SqlClientOptions,
+        {
+            **URL,
+            "read": "select v from kv where k = {key}",
+            "write": "update kv set v = {value} where k = 'k{key}'",
+            "cas": "update kv set v = {new} where k = {key} and v = {old}",
+            "transfer": ["update a set b = b - {amount} where id = {from}", "update a set b = 0"],
+            "acquire": "select pg_try_advisory_lock({key})",
+            "dequeue": "delete from job returning v",
+        },
+    )
 )
 
 
@@ -91,16 +95,19 @@ def test_only_a_lost_commit_leaves_a_change_open() -> None:
 
 
 @pytest.mark.parametrize(
-    ("statements", "wrong"),
+    ("sql", "key", "code"),
     [
-        ({"read": "select 1"}, "client.sql.url: expected postgresql://"),
-        ({**URL, "read": "select {kye}"}, "client.sql.read: {kye} is not known here"),
-        ({**URL, "read": 'select "v{key}"'}, "client.sql.read: .* a name cannot be filled in"),
+        ({"read": "select 1"}, "url", "missing-key"),
+        ({"url": "sqlite://", "read": "select 1"}, "url", "invalid-value"),
+        ({"url": "mysql://{n1}/", "read": "select 1"}, "url", "unknown-name"),
+        ({**URL, "node": "n9", "read": "select 1"}, "node", "unknown-name"),
+        ({**URL, "read": "select {kye}"}, "read", "unknown-name"),
+        ({**URL, "read": ["select 1", 'select "v{key}"']}, "read.1", "invalid-value"),
     ],
 )
-def test_a_mistake_is_named_with_its_place(statements: Any, wrong: str) -> None:
-    with pytest.raises(ValueError, match=wrong):
-        BySql(statements)
+def test_error_has_the_path_of_its_option(sql: Any, key: str, code: str) -> None:
+    errors = option_errors(lambda: make_program(2, command=["x", "{client}"], client={"sql": sql}))
+    assert errors == [(f"client.sql.{key}", code)]
 
 
 def test_a_node_is_ready_once_a_login_works(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -113,7 +120,7 @@ def test_a_node_is_ready_once_a_login_works(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setitem(DRIVERS, "postgresql", (POSTGRES[0], connect))
     client = {"sql": {**URL, "read": "select 1"}}
-    made = Program(2, command=["postgres", "{client}"], client=client)
+    made = make_program(2, command=["postgres", "{client}"], client=client)
     with pytest.raises(InfrastructureError, match="no login"):
         asyncio.run(made.ready(AT))
     assert asyncio.run(made.ready(AT))
@@ -128,22 +135,12 @@ def test_all_clients_can_go_to_one_node(monkeypatch: pytest.MonkeyPatch) -> None
 
     monkeypatch.setitem(DRIVERS, "postgresql", (POSTGRES[0], connect))
     places = {name: NodeAddress(name, name, {"client": 1}) for name in ("n1", "n2")}
-    way = BySql({**URL, "node": "n1", "read": "select 1"}, places.get)
+    way = BySql(
+        convert_options(SqlClientOptions, {**URL, "node": "n1", "read": "select 1"}), places.get
+    )
 
     async def ask() -> Op:
         return await (await way.open(places["n2"])).invoke(READ)
 
     assert asyncio.run(ask()).value == 5
     assert urls == ["postgresql://me@n1:1/postgres"]
-
-
-@pytest.mark.parametrize(
-    ("wrong", "message"),
-    [
-        ({"url": "mysql://{n1}/"}, "client.sql.url: {n1} is not known here: .* write `node: n1`"),
-        ({**URL, "node": "n9"}, "client.sql.node: there is no node 'n9'"),
-    ],
-)
-def test_a_url_has_words_of_its_own(wrong: Any, message: str) -> None:
-    with pytest.raises(ValueError, match=message):
-        Program(2, command=["x", "{client}"], client={"sql": {**wrong, "read": "select 1"}})

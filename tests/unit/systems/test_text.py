@@ -8,20 +8,33 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.programs import client_options, option_errors
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.client_config import Asking, asking
-from weaklink.systems.external.clients.text_protocol import Text
+from weaklink.systems.external.client_config import client_factory
+from weaklink.systems.external.clients.text_protocol import TextRequest
 
 CACHE = {
-    "read": Text(send="get k{key}", answer="VALUE k{key} 0 {size}\n{value}\nEND", missing="END"),
-    "write": Text(send="set k{key} 0 0 {size}\n{value}", answer="STORED", refused="NOT_STORED"),
+    "read": {
+        "send": "get k{key}",
+        "response": "VALUE k{key} 0 {size}\n{value}\nEND",
+        "not_found_on": "END",
+    },
+    "write": {
+        "send": "set k{key} 0 0 {size}\n{value}",
+        "response": "STORED",
+        "fail_on": "NOT_STORED",
+    },
 }
-QUEUE: dict[str, Text | list[Text]] = {
-    "enqueue": Text(send="put 0 0 60 {size}\n{value}", answer="INSERTED {id}"),
+QUEUE: dict[str, TextRequest | list[TextRequest]] = {
+    "enqueue": {"send": "put 0 0 60 {size}\n{value}", "response": "INSERTED {id}"},
     "dequeue": [
-        Text(send="reserve", answer="RESERVED {id} {size}\n{value}", missing="TIMED_OUT"),
-        Text(send="delete {id}", answer="DELETED"),
+        {
+            "send": "reserve",
+            "response": "RESERVED {id} {size}\n{value}",
+            "not_found_on": "TIMED_OUT",
+        },
+        {"send": "delete {id}", "response": "DELETED"},
     ],
 }
 
@@ -46,7 +59,7 @@ def done(calls: Any, op: Op, answers: Mapping[str, str]) -> Any:
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
             place = NodeAddress("n1", "127.0.0.1", {"client": port})
-            client = await asking(Asking(text=calls)).open(place)
+            client = await client_factory(client_options(text=calls)).open(place)
             came = await client.invoke(op)
             await client.close()
             await asyncio.gather(*served)
@@ -88,7 +101,7 @@ def test_a_job_is_taken_once_it_is_deleted() -> None:
 
 
 def test_a_request_with_an_end_of_its_own_is_sent_as_it_is() -> None:
-    calls = {"elements": Text(send="all {key}\n", answer="{value}")}
+    calls = {"elements": {"send": "all {key}\n", "response": "{value}"}}
     assert done(calls, invoke("elements", key=1), {"all 1\n": "4 5\n"}) == ("ok", [4, 5])
     assert done(calls, invoke("elements", key=1), {"all 1\n": "\n"}) == ("ok", [])
 
@@ -105,17 +118,17 @@ def test_a_request_with_an_end_of_its_own_is_sent_as_it_is() -> None:
     ],
 )
 def test_a_size_is_that_of_the_data_that_follows(send: str, words: Any, sent: str) -> None:
-    assert Text(send=send, answer="").sent(words).decode() == sent
+    assert TextRequest(send=send, response="").sent(words).decode() == sent
 
 
 @pytest.mark.parametrize(
-    ("calls", "wrong"),
+    ("requests", "path", "code"),
     [
-        ({"write": Text(send="set {kye}", answer="OK")}, "client.text.write: {kye} is not known"),
-        ({"read": Text(send="get {key}", answer="OK")}, "client.text.read: answer: write {value}"),
-        ({"write": []}, "client.text.write: expected a request"),
+        ({"write": {"send": "set {kye}", "response": "OK"}}, "text.write.send", "unknown-name"),
+        ({"read": {"send": "get {key}", "response": "OK"}}, "text.read.response", "invalid-value"),
+        ({"cas": [{"send": "", "response": "", "json": 1}]}, "text.cas.0.json", "unknown-key"),
+        ({"write": []}, "text.write", "out-of-range"),
     ],
 )
-def test_a_mistake_is_named_with_its_place(calls: Any, wrong: str) -> None:
-    with pytest.raises(ValueError, match=wrong):
-        asking(Asking(text=calls))
+def test_error_has_the_path_of_its_option(requests: Any, path: str, code: str) -> None:
+    assert option_errors(lambda: client_options(text=requests)) == [(path, code)]

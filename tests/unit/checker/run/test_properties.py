@@ -10,15 +10,21 @@ from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import Judged, Kept
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Result
-from weaklink.harness.contracts.op_templates import operations
-from weaklink.harness.contracts.properties import promises
+from weaklink.harness.contracts.op_templates import custom_operations
+from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROMISE, Op, fail, info, invoke, ok, seen
 from weaklink.harness.report.plots.anomaly import window
 
-KINDS = operations({"order": {"post": "/", "json": {"id": "{unique}"}}})
-LATE = {"each order is there": {"in the end": {"sql": "select", "finds": "{order.id}"}}}
-SOON = {"each order is there": {"always": {"sql": "select", "finds": "{order.id}"}}}
+KINDS = custom_operations({"operations": {"order": {"post": "/", "json": {"id": "{unique}"}}}})
+LATE = {
+    "name": "each order is there",
+    "eventually": {"sql": "select", "expect": {"contains_each": "{order.id}"}},
+}
+SOON = {
+    "name": "each order is there",
+    "always": {"sql": "select", "expect": {"contains_each": "{order.id}"}},
+}
 
 
 def order(process: int, number: int, at: int, ends: Any, lasts: int = 1) -> list[Op]:
@@ -35,7 +41,8 @@ def answer(at: int, given: Any, asked: int | None = None, **more: Any) -> Op:
 
 
 def judged(promise: dict[str, Any], *ops: Op) -> Result:
-    (made,) = promises([promise], KINDS)
+    (made,) = parse_properties([promise], KINDS)
+    assert isinstance(made, QueryProperty)
     return Kept(made).check(history_of(*ops), default_budget())
 
 

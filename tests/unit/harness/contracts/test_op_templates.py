@@ -7,15 +7,26 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.op_templates import Drawer, operations
+from tests.support.builders.programs import option_errors
+from weaklink.harness.contracts.op_templates import Drawer, OperationTemplate, custom_operations
 
-ORDER = {"post": "/orders", "json": {"id": "{unique}", "item": "{1..5}"}, "keep": {"token": "t"}}
+ORDER = {"post": "/orders", "json": {"id": "{unique}", "item": "{1..5}"}, "capture": {"token": "t"}}
+
+
+def operations(given: Any) -> dict[str, OperationTemplate]:
+    return custom_operations({"operations": given})
+
+
+def test_values_are_named_and_drawn_in_the_order_of_the_plan() -> None:
+    path, body = {"post": "/{unique}/{1..2}"}, {"json": {"id": "{unique}"}}
+    assert list(operations({"a": path | body})["a"].draws) == ["unique", "_1_2"]
+    assert list(operations({"a": body | path})["a"].draws) == ["id", "_1_2"]
 
 
 def test_values_are_called_as_the_fields_they_fill_or_as_they_are_named() -> None:
     kinds = operations({"order": ORDER, "pay": {"post": "/pay/{order.id}?sum={amount=1..100}"}})
-    assert kinds["order"].call["json"] == {"id": "{id}", "item": "{item}"}
-    assert kinds["pay"].call == {"post": "/pay/{order_id}?sum={amount}"}
+    assert kinds["order"].request.json == {"id": "{id}", "item": "{item}"}
+    assert kinds["pay"].request.post == "/pay/{order_id}?sum={amount}"
     assert kinds["order"].fields == {"id", "item", "token"}
 
 
@@ -42,16 +53,18 @@ def test_unique_values_differ_and_ranges_are_kept() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "wrong"),
+    ("given", "path", "code"),
     [
-        ({}, "expected requests by name"),
-        ({"order": 5}, "operations.order: expected a request"),
-        ({"order": {"post": "/", "weight": 0}}, "weight: expected more than 0"),
-        ({"pay": {"post": "/{ordr.id}"}, "order": ORDER}, "there is no operation 'ordr'.*'order'"),
-        ({"pay": {"post": "/{order.idd}"}, "order": ORDER}, "order has no 'idd': it has id, item"),
-        ({"pay": {"post": "/{pay.id}", "keep": {"id": "id"}}}, "none can be the first"),
+        ({}, "operations", "out-of-range"),
+        ({"order": 5}, "operations.order", "wrong-type"),
+        ({"Order": ORDER}, "operations.Order", "invalid-value"),
+        ({"order": {"post": "/", "sql": "select"}}, "operations.order", "conflict"),
+        ({"order": {"post": "/", "weight": 0}}, "operations.order.weight", "out-of-range"),
+        ({"order": {"post": "/", "key_order": []}}, "operations.order.key_order", "unknown-key"),
+        ({"pay": {"post": "/{ordr.id}"}, "order": ORDER}, "operations.pay", "unknown-name"),
+        ({"pay": {"post": "/{order.idd}"}, "order": ORDER}, "operations.pay", "unknown-name"),
+        ({"pay": {"post": "/{pay.id}", "capture": {"id": "id"}}}, "operations", "conflict"),
     ],
 )
-def test_mistake_names_its_operation(given: Any, wrong: str) -> None:
-    with pytest.raises(ValueError, match=wrong):
-        operations(given)
+def test_error_has_the_path_of_its_operation(given: Any, path: str, code: str) -> None:
+    assert option_errors(lambda: operations(given)) == [(path, code)]

@@ -38,7 +38,7 @@ def test_a_programs_settings_are_in_its_command_environment_and_files() -> None:
     found = settings_of(plan_of(STORE))
     assert found == {
         **{"--snapshot-every": 10000, "--lease-ms": 600, "--port": 90, "PING_MS": 100},
-        **{"maxBatch": 64, "timeout": "1s", "wait": "30s"},
+        **{"maxBatch": 64, "timeout": "1s", "startup_timeout": "30s"},
     }
     drawable = {"--snapshot-every", "maxBatch", "--lease-ms", "PING_MS"}
     assert set(drawn_settings(plan_of(STORE))) == drawable
@@ -56,14 +56,14 @@ def test_tune_changes_a_setting_where_it_is_written_and_nothing_else() -> None:
 
 
 def test_services_and_databases_have_settings_too() -> None:
-    services = {"db": {"etcd": {"nodes": 3}}, "api": {**STORE, "nodes": 3}}
+    services = {"db": {"etcd": {}, "replicas": 3}, "api": {**STORE, "replicas": 3}}
     load = {"name": "register", "service": "api"}
     plan = plan_of({"services": services}, workload=load)
     tunes = [drawn([plan], seed).overrides for seed in range(1, 20)]
     for name in ("db snapshot_every", "api --snapshot-every"):
         assert any(tune.get(name, 99) <= 30 for tune in tunes)
     small = next(
-        one for seed in range(1, 20) if "api nodes" in (one := drawn([plan], seed)).overrides
+        one for seed in range(1, 20) if "api replicas" in (one := drawn([plan], seed)).overrides
     )
     assert build.system_of(small).services == {"db": ("db1", "db2"), "api": ("api1", "api2")}  # type: ignore[attr-defined]
 
@@ -225,6 +225,6 @@ def test_a_strangers_plan_with_tune_imports_nothing(
 
 
 def test_a_wrong_tune_of_a_service_is_named() -> None:
-    system = {"services": {"db": {"etcd": {"nodes": 3}}}}
+    system = {"services": {"db": {"etcd": {}, "replicas": 3}}}
     with pytest.raises(PlanError, match="expected a number such as 100000"):
         plan_of(system, overrides={"db snapshot_every": "1s"})

@@ -48,9 +48,9 @@ workload:
   operations:
     look: {get: /, headers: {Authorization: "Bearer ${TOKEN}"}}
 properties:
-  - nobody is known:
-      always:
-        {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", finds: nothing}
+  - name: nobody is known
+    always:
+      {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", expect: empty}
 logs: {forbid: ["${TOKEN}"]}
 nemesis: [{fault: exec, command: [sh, -c, 'echo "$0"; exit 1', "${TOKEN}"], at: 100ms}]
 time_limit: 300ms

@@ -172,11 +172,11 @@ logs: {forbid: all, allow: fine}
 system:
   logs: {forbid: [system]}
   services:
-    api: {command: [sh, "{client}"], nodes: 2, logs: {forbid: [api]}}
-    migrate: {command: [sh], once: true, logs: {forbid: [job]}}
-    cache: {redis: {logs: {builtin_patterns: false, forbid: [cache]}}}
+    api: {command: [sh, "{client}"], replicas: 2, logs: {forbid: [api]}}
+    migrate: {command: [sh], oneshot: true, logs: {forbid: [job]}}
+    cache: {redis: {}, logs: {builtin_patterns: false, forbid: [cache]}}
     db: redis
-workload: {operations: {get: {get: /, at: api}}}
+workload: {operations: {get: {get: /, service: api}}}
 """
 
 

@@ -1,0 +1,161 @@
+"""The deprecated spellings of programs, services, custom operations and properties.
+
+Every path is anchored, so no rule reaches user data such as a JSON body or the environment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from weaklink.harness.contracts.op_templates import COUNT
+from weaklink.harness.contracts.properties import FIELD_REFERENCE
+from weaklink.harness.contracts.requests import HTTP_METHODS
+from weaklink.harness.plan.rename_rules import (
+    RenamedKey,
+    RenamedValue,
+    RenameRule,
+    Rewrite,
+    Scope,
+)
+from weaklink.harness.plan.schema import OPERATIONS, PROGRAM
+from weaklink.harness.plan.yaml_source import Tree
+
+_PROGRAM_KEYS = {
+    "ready": "healthcheck",
+    "wait": "startup_timeout",
+    "first": "bootstrap_node",
+    "after": "post_start",
+    "member": "peer_format",
+    "separator": "peer_separator",
+    "reach": "host_services",
+    "refuses_root": "run_as_non_root",
+}
+_CLIENT_KEYS = {"does": "operations", "follow": "follow_redirects"}
+_OUTCOME_KEYS = {"missing": "not_found_on", "refused": "fail_on"}
+_HTTP_KEYS = {**_OUTCOME_KEYS, "value": "value_path", "keep": "capture"}
+_TEXT_KEYS = {**_OUTCOME_KEYS, "answer": "response"}
+_REQUEST_KEYS = {**_HTTP_KEYS, "at": "service"}
+_QUERY_KEYS = {**_REQUEST_KEYS, "finds": "expect", "times": "occurs"}
+_OCCURRENCES = {
+    "once": "exactly_once",
+    "at least once": "at_least_once",
+    "at most once": "at_most_once",
+}
+_EMPTINESS = {"nothing": "empty", "something": "not_empty"}
+_BOUNDS = {"at least": "min", "at most": "max"}
+_PROPERTY_KINDS = frozenset({"always", "in the end", "eventually", "python"})
+_NOT_A_DATABASE = frozenset({"command", "once", "oneshot", "sql", "run", *HTTP_METHODS})
+_SERVICE_KEYS = ("nodes", "replicas", "depends_on", "logs")
+
+
+def _rename_keys(
+    scope: Scope, parent: str, keys: Mapping[str, str], *only: str
+) -> Iterator[RenameRule]:
+    for old, new in keys.items():
+        path = f"{parent}.{old}" if parent else old
+        yield RenamedKey(scope, path, new, is_setting=path in ("wait", "nodes"), only=only)
+
+
+def _hoist_service_keys(service: Tree) -> str | None:
+    """Move the keys of a service out of its database's options: `postgres: {nodes: 3}`."""
+    if not isinstance(service.value, dict) or service.value.keys() & _NOT_A_DATABASE:
+        return None
+    moved = []
+    for name, options in list(service.value.items()):
+        if name not in _SERVICE_KEYS and isinstance(options.value, dict):
+            for key in _SERVICE_KEYS:
+                if key in options.value and key not in service.value:
+                    service.value[key] = options.value.pop(key)
+                    moved.append(f"`{key}` inside `{name}`")
+    return f"{' and '.join(moved)} is deprecated; move it up to the service" if moved else None
+
+
+def _name_property(entry: Tree) -> str | None:
+    """Turn `- sentence: {always: ...}` into `- name: sentence` with `always: ...`."""
+    if not isinstance(entry.value, dict):
+        return None
+    name = entry.child("name")
+    if name is not None and isinstance(name.value, str):
+        # A `--set` with the old path has added the sentence to a property that is translated.
+        body = entry.child(name.value)
+        if body is None or not body.is_implicit or name.value in _PROPERTY_KINDS:
+            return None
+        _merge_override(entry, entry.value.pop(name.value))
+    else:
+        if len(entry.value) != 1:
+            return None
+        ((sentence, body),) = entry.value.items()
+        if not isinstance(body.value, dict):
+            return None
+        if sentence in _PROPERTY_KINDS and not body.value.keys() & _PROPERTY_KINDS:
+            return None  # The current form, without its name.
+        entry.value = {"name": Tree(sentence, body.place, path=body.path), **body.value}
+    return "a sentence as the key of a property is deprecated; use `name: ...`"
+
+
+def _merge_override(target: Tree, override: Tree) -> None:
+    for key, node in override.value.items():
+        existing = target.child(key)
+        if existing is not None and node.is_implicit and isinstance(existing.value, dict):
+            _merge_override(existing, node)
+        else:
+            target.value[key] = node
+
+
+def _quote_literal(finds: Tree) -> str | None:
+    """Wrap a `finds` value in `equals` if `expect` would give it a different meaning."""
+    is_mapping = isinstance(finds.value, dict) and not finds.value.keys() <= _BOUNDS.keys()
+    if not is_mapping and finds.value not in _EMPTINESS.values():
+        return None
+    _wrap(finds, "equals")
+    return "write this value as `expect: {equals: ...}`"
+
+
+def _expect_each(query: Tree) -> str | None:
+    """Turn `expect: "{order.id}"` into `contains_each`, unless the query is sent for each order."""
+    expect = query.child("expect")
+    if expect is None or not isinstance(expect.value, str):
+        return None
+    reference = FIELD_REFERENCE.fullmatch(expect.value)
+    request = {key: value for key, value in query.plain().items() if key != "expect"}
+    if reference is None or reference[2] == COUNT or FIELD_REFERENCE.search(str(request)):
+        return None
+    _wrap(expect, "contains_each")
+    return f'"{reference[0]}" is deprecated here; use {{contains_each: "{reference[0]}"}}'
+
+
+def _wrap(node: Tree, key: str) -> None:
+    node.value, node.written = {key: Tree(node.value, node.place, node.written, node.path)}, ""
+
+
+def _query_rules(query: str) -> Iterator[RenameRule]:
+    yield Rewrite(Scope.PLAN, f"{query}.finds", _quote_literal)
+    yield from _rename_keys(Scope.PLAN, query, _QUERY_KEYS)
+    yield from _rename_keys(Scope.PLAN, f"{query}.expect", _BOUNDS)
+    for key, values in (("expect", _EMPTINESS), ("occurs", _OCCURRENCES)):
+        for old, new in values.items():
+            yield RenamedValue(Scope.PLAN, f"{query}.{key}", old, new)
+    yield Rewrite(Scope.PLAN, query, _expect_each)
+
+
+# These precede the rules for `logs`, which they may move.
+SYSTEM_RENAMES: tuple[RenameRule, ...] = (
+    *_rename_keys(Scope.SYSTEM, "", _PROGRAM_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "client", _CLIENT_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "join", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "post_start", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "client.http.*", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "client.http.*.#", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "client.text.*", _TEXT_KEYS, PROGRAM),
+    *_rename_keys(Scope.SYSTEM, "client.text.*.#", _TEXT_KEYS, PROGRAM),
+    Rewrite(Scope.SERVICE, "", _hoist_service_keys),
+    *_rename_keys(Scope.SERVICE, "", {"once": "oneshot", "nodes": "replicas", **_REQUEST_KEYS}),
+)
+
+REQUEST_RENAMES: tuple[RenameRule, ...] = (
+    *_rename_keys(Scope.WORKLOAD, "operations.*", _REQUEST_KEYS, OPERATIONS),
+    Rewrite(Scope.PLAN, "properties.*", _name_property),
+    RenamedKey(Scope.PLAN, "properties.*.in the end", "eventually"),
+    *_query_rules("properties.*.always"),
+    *_query_rules("properties.*.eventually"),
+)

@@ -1,0 +1,140 @@
+"""The options of the system `program`. docs/reference/programs.md describes them."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Mapping
+from typing import Annotated, Literal
+
+from msgspec import Meta, field
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import Options, Period, Scalar
+from weaklink.harness.contracts.requests import Command, HttpRequest
+from weaklink.systems.external.client_config import ClientOptions
+
+CLIENT_PORT = "client"  # The name of the port that clients connect to.
+_SIGNALS = sorted(signal.Signals.__members__)
+
+
+def _parse_signal(name: str) -> str:
+    if name not in _SIGNALS:
+        raise ValueError(f"unknown signal {name!r}: {nearest(name, _SIGNALS)}")
+    return name
+
+
+def _parse_ports(names: list[str]) -> list[str]:
+    if not all(isinstance(name, str) for name in names):
+        raise ValueError("expected a list of names, such as [client, peer]")
+    if len(set(names)) < len(names) or CLIENT_PORT not in names:
+        raise ValueError(f"expected distinct names, including {CLIENT_PORT!r}")
+    return names
+
+
+SignalName = Annotated[
+    str, Scalar("a signal such as SIGTERM", {"type": "string", "enum": _SIGNALS}, _parse_signal)
+]
+_PORTS_SCHEMA = {
+    "type": "array",
+    "items": {"type": "string"},
+    "uniqueItems": True,
+    "contains": {"const": CLIENT_PORT},
+}
+PortNames = Annotated[list[str], Scalar("a list of port names", _PORTS_SCHEMA, _parse_ports)]
+HostAndPort = Annotated[
+    str, Meta(pattern=r"^[^:\s]+:\d{1,5}$", title="an address such as 127.0.0.1:5432")
+]
+
+
+class HealthcheckOptions(Options):
+    """When a node is ready. By default it is once it accepts connections, or SQL logins.
+
+    Attributes:
+        get: A path that must return a status below 300.
+        log: Text that must appear in the node's log.
+    """
+
+    get: str = ""
+    log: str = ""
+
+
+class RoleOptions(Options):
+    """How to query a node for its role, so that faults can target the `leader`.
+
+    Attributes:
+        get: The path of an HTTP endpoint that returns JSON.
+        name: The path to the role in the response.
+        epoch: The path to the node's term in the response. A term must not have two leaders.
+        names: Maps the program's role names to Weaklink's: `{primary: leader}`. If nodes report who
+            the leader is, use `{"{node}": leader}`; all other nodes are then followers.
+    """
+
+    get: str
+    name: str = ""
+    epoch: str = ""
+    names: Mapping[str, str] = {}
+
+
+class DumpOptions(Options):
+    """How to read a node's entire state, which must be equal on all nodes at the end.
+
+    Attributes:
+        get: The path of an HTTP endpoint that returns the state in any form.
+    """
+
+    get: str
+
+
+class ProgramOptions(Options):
+    """Any program, started by a command. Strings may contain placeholders such as `{client}`.
+
+    Attributes:
+        command: The program and its arguments. No shell interprets them.
+        client: How clients perform operations.
+        ports: The names of the ports that a node needs. Clients connect to `client`.
+        files: Files to write to the node's directory before each start, as `name: contents`.
+        environment: Environment variables for the node.
+        peer_format: How a node is written in `{peers}`, `{members}` and `{n1}`.
+        peer_separator: The text between the nodes in `{peers}` and `{members}`.
+        bootstrap_node: The node that starts first. The others start once it is ready.
+        join: A request or command that adds a node to the cluster. It runs for every node except
+            the bootstrap node (by default n1), and is retried until it succeeds.
+        post_start: A request or command that runs once all nodes are up. It is retried until it
+            succeeds.
+        backup: The command that saves a node's data to the file `{backup}`.
+        restore: The command that creates a node's `{data}` from the file `{backup}`.
+        stop_signal: The signal that asks a node to shut down.
+        healthcheck: When a node is ready.
+        role: How to query a node for its role.
+        dump: How to read a node's entire state.
+        host_services: Services on this machine that the nodes must be able to reach.
+        url: The URL at which other services reach a node.
+        restart: With `always`, a node that exits is restarted. Otherwise an exit is an error.
+        run_as_non_root: If Weaklink runs as root, make the program see the user `nobody`.
+        timeout: The time limit of one operation.
+        startup_timeout: How long the nodes may take to become ready.
+    """
+
+    command: Annotated[Command, Meta(min_length=1)]
+    client: ClientOptions | None = None
+    ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
+    files: dict[str, str] | None = None
+    environment: dict[str, str] | None = None
+    peer_format: str = "{node}={address}:{client}"
+    peer_separator: str = ","
+    bootstrap_node: str = ""
+    join: HttpRequest | Command | None = None
+    post_start: HttpRequest | Command | None = None
+    backup: Command = field(default_factory=list)
+    restore: Command = field(default_factory=list)
+    stop_signal: SignalName = "SIGTERM"
+    healthcheck: HealthcheckOptions | None = None
+    role: RoleOptions | None = None
+    dump: DumpOptions | None = None
+    host_services: list[HostAndPort] = field(default_factory=list)
+    url: str = "http://{address}:{client}"
+    restart: Literal["always", "no"] | bool = "no"
+    run_as_non_root: bool = False
+    timeout: Period = SECOND
+    startup_timeout: Period = 30 * SECOND

@@ -1,0 +1,28 @@
+"""Build programs, services and their parts from plain data, as a plan would."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.options import OptionErrors, convert_options, format_path
+from weaklink.systems.external.client_config import ClientOptions
+from weaklink.systems.external.program import Program
+from weaklink.systems.external.program_options import ProgramOptions
+
+
+def make_program(nodes: int = 3, **options: Any) -> Program:
+    return Program(nodes, convert_options(ProgramOptions, options))
+
+
+def client_options(**options: Any) -> ClientOptions:
+    return convert_options(ClientOptions, options)
+
+
+def option_errors(build: Callable[[], object]) -> list[tuple[str, str]]:
+    """Return the dotted path and the code of each error that `build` raises."""
+    with pytest.raises(OptionErrors) as raised:
+        build()
+    return [(format_path(error.path), error.code) for error in raised.value.errors]
