@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts.host import GONE, Task
-from weaklink.harness.drivers.live.hosts.local import environment
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, remote
 
@@ -32,7 +31,7 @@ class Pipes:
     def __init__(self, command: Sequence[str]) -> None:
         pipe = subprocess.PIPE
         self.process = subprocess.Popen(
-            command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0, env=environment()
+            command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0, env=os.environ
         )
 
     def recv(self, size: int) -> bytes:
