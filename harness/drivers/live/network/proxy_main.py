@@ -31,6 +31,7 @@ from weaklink.harness.drivers.live.network.connections import (
     split,
     whole,
 )
+from weaklink.harness.drivers.live.open_files import allow_files
 from weaklink.harness.faults.link_rules import Disturbances, Rules, bent
 from weaklink.harness.history.node_state import NodeId
 
@@ -159,7 +160,7 @@ class Proxy:
         rng = stream(lay.seed, "network")
         self._door = Door(lay.secret, self._refuse)
         try:
-            child_runtime.allow_files(len(lay.links) * FILES_OF_A_LINK + FILES)
+            allow_files(len(lay.links) * FILES_OF_A_LINK + FILES)
         except InfrastructureError as error:
             return control_channel.Failed(error.info)
         for source, target, _ in lay.links:
