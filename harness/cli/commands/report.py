@@ -47,10 +47,7 @@ def redraw(name: str) -> int:
     again = judge_again(folder, None)
     stored = again.run.results
     plan = again.run.plan
-    told = [_stored_note(note) for note in stored.get("notes") or ()]
-    error = convert(stored.get("error"), ErrorInfo | None)
-    if error is None and told and stored.get("exit") == EXIT_BROKEN:  # Saved by an earlier version.
-        error = ErrorInfo(ErrorCode.UNCLASSIFIED, told.pop(0).message)
+    error, told = _saved_error_and_notes(again.run)
     notes = report.draw(
         folder,
         plan,
@@ -72,8 +69,16 @@ def redraw(name: str) -> int:
     return 0
 
 
-def _stored_note(note: object) -> RunNote:
-    return RunNote(NoteCode.UNCLASSIFIED, note) if isinstance(note, str) else convert(note, RunNote)
+def _saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
+    """Read a run's error and notes. Earlier versions saved both as strings in `notes`."""
+    notes = [
+        RunNote(NoteCode.UNCLASSIFIED, note) if isinstance(note, str) else convert(note, RunNote)
+        for note in run.results.get("notes", ())
+    ]
+    error = convert(run.results.get("error"), ErrorInfo | None)
+    if error is None and notes and run.results.get("exit") == EXIT_BROKEN:
+        error = ErrorInfo(ErrorCode.UNCLASSIFIED, notes.pop(0).message)
+    return error, notes
 
 
 def _ask_to_write(folder: Path) -> None:
@@ -163,8 +168,9 @@ def _ended(run: StoredRun) -> tuple[str, ...]:
         until = show(run.history.end)
         return (f"this run has not ended: what it recorded until {until} is judged",)
     if run.results.get("exit") == EXIT_BROKEN:
-        notes = [str(note).splitlines()[0] for note in run.results.get("notes", ()) if note]
-        return (": ".join(["this run broke off", *notes[:1]]),)
+        error, _ = _saved_error_and_notes(run)
+        first_line = error.message.splitlines()[:1] if error else []
+        return (": ".join(["this run broke off", *first_line]),)
     return ()
 
 

@@ -18,6 +18,7 @@ from xml.etree import ElementTree as xml
 import pytest
 
 from tests.support.paths import ROOT
+from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import worst_across, worst_within
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
@@ -350,14 +351,17 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
         listed = Path("results", page).read_text()
         assert "no such luck" in listed
     assert Path("results/latest").resolve() != log.parent.resolve()
-    assert main(["report", bad["folder"]]) == 0
-    assert json.loads(log.with_name("brief.json").read_text())["error"] == bad["error"]
 
+    errors: list[ErrorInfo] = []
+    monkeypatch.setattr(
+        "weaklink.harness.report.draw", lambda *_, error, **__: errors.append(error) or []
+    )
+    assert main(["report", bad["folder"]]) == 0
     saved = json.loads(log.with_name("results.json").read_text())
     del saved["error"]  # Earlier versions saved only a message, as the first note.
     log.with_name("results.json").write_text(json.dumps(saved | {"notes": ["no such luck"]}))
     assert main(["report", bad["folder"]]) == 0
-    assert json.loads(log.with_name("brief.json").read_text())["error"]["code"] == "unclassified"
+    assert [error.code for error in errors] == ["user-code-error", "unclassified"]
 
 
 @pytest.mark.parametrize(
