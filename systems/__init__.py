@@ -1,6 +1,6 @@
 """Systems under test: each name's factory, "module:factory", which is imported only when used.
 
-The factory's keyword arguments are the system's options in a plan; `nodes` is given to all.
+A factory takes `nodes` and `options`, a struct that declares the system's options in a plan.
 """
 
 from __future__ import annotations

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Literal
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.base.durations import MS, Nanos, interval
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Options, Period
 from weaklink.harness.client.coroutine import Ask, Running, Script
 from weaklink.harness.contracts.state_machine import (
     ClientCore,
@@ -103,11 +103,20 @@ Message = Request | Reply | Write | Written | State | Adopted | Beat
 Record = Write | State
 
 
-class Toy(StateMachineSystem):
-    """`nodes=1`: one register a key. More: a primary and backups that split their brain.
+class ToyOptions(Options):
+    """A primary-backup register that suffers split brain under a partition.
 
-    `bug="refuse-all"` refuses every operation; `timeout` is a client's time limit for one.
+    Attributes:
+        bug: `refuse-all` makes the nodes reject every operation.
+        timeout: A client's time limit for one operation.
     """
+
+    bug: Literal["refuse-all"] | None = None
+    timeout: Period = SECOND
+
+
+class Toy(StateMachineSystem):
+    """One register per key. With several nodes, a primary and backups that can split brain."""
 
     name = "toy"
     roles = frozenset({"leader", "follower"})
@@ -116,14 +125,12 @@ class Toy(StateMachineSystem):
     record = Record
     capabilities = SystemCapabilities(carried_operations={Request: Carries("f", supports)})
 
-    def __init__(self, nodes: int = 1, *, bug: str | None = None, timeout: str = "1s") -> None:
+    def __init__(self, nodes: int = 1, options: ToyOptions = ToyOptions()) -> None:
         if nodes < 1:
             raise ValueError("nodes: at least one is needed")
-        if bug is not None and bug not in BUGS:
-            raise ValueError(f"bug: {bug!r} is not known, {nearest(bug, set(BUGS))}")
         self.nodes = node_names(nodes)
-        self.timeout = interval(timeout)
-        self.core = BUGS[bug] if bug else Node
+        self.timeout = options.timeout
+        self.core = BUGS[options.bug] if options.bug else Node
 
     def node(self, me: NodeId, rng: Random) -> Core:
         """A new node."""

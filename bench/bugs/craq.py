@@ -23,7 +23,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
 from weaklink.systems.craq.catch_up import Joining
 from weaklink.systems.craq.chain import Link
-from weaklink.systems.craq.cluster_config import Config, checked
+from weaklink.systems.craq.cluster_config import Config
 from weaklink.systems.craq.coordination import CONFIG, ElectedManager
 from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import (
@@ -673,7 +673,7 @@ def slow_timers(built: Any) -> Any:
     """Pings, leases and the manager's patience at half the pace."""
     times = built.times
     twice = replace(times, ping=2 * times.ping, lease=2 * times.lease, detect=2 * times.detect)
-    return changed(built, times=checked(twice))
+    return changed(built, times=twice)
 
 
 CHAIN: dict[str, Any] = {"apportioned": False}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from math import floor
 from random import Random
 from typing import Any
@@ -15,6 +16,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
+from weaklink.harness.plan.renames import original_system_key
 from weaklink.harness.plan.schema import SERVICES, Named, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, own_name
 from weaklink.harness.runner import build
@@ -129,7 +131,9 @@ def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
         return plan
     load = build.workload(plan)
     alike = [p for p in plans if build.workload(p).checkers.keys() == load.checkers.keys()]
-    for name in sorted({name for other in plans for name in other.system.options}):
+    names = {name for other in plans for name in other.system.options}
+    # Renaming an option must not change the plan that a seed generates.
+    for name in sorted(names, key=partial(original_system_key, plan.system.name)):
         if rng.random() < 0.7:
             has_it = name in plan.system.options or name in load.system_options
             given = [other.system.options.get(name) for other in (alike if has_it else plans)]

@@ -89,7 +89,13 @@ _DRIVERS: tuple[RenameRule, ...] = (
 
 
 # Options of the bundled systems.
-_SYSTEMS: tuple[RenameRule, ...] = ()
+_SYSTEMS: tuple[RenameRule, ...] = (
+    RenamedKey(Scope.SYSTEM, "spare", "spares", only=("raft", "zookeeper")),
+    RenamedKey(Scope.SYSTEM, "ping", "heartbeat", only=("craq",)),
+    RenamedKey(Scope.SYSTEM, "detect", "failure_timeout", only=("craq",)),
+    RenamedKey(Scope.SYSTEM, "margin", "lease_margin", only=("craq",)),
+    RenamedKey(Scope.SYSTEM, "session", "session_timeout", only=("craq",)),
+)
 
 
 # Options of the built-in databases.
@@ -154,3 +160,11 @@ RENAMES = (
     *_FAULTS,
     *REQUEST_RENAMES,
 )
+
+
+def original_system_key(system: str, key: str) -> str:
+    """Return the name that an option of a system had before any renaming."""
+    rules = (
+        rule for rule in RENAMES if isinstance(rule, RenamedKey) and rule.scope is Scope.SYSTEM
+    )
+    return next((rule.path for rule in rules if rule.new == key and system in rule.only), key)

@@ -3,7 +3,7 @@ description: >
   A replica is cut off from the others, but not from the managers, which wait long for their ensemble.
   When the layout without it is being written it is cut off from them, too, and not from its clients.
   Its lease has not been renewed meanwhile, or it would answer with what was before.
-system: {name: craq, session: 3s}
+system: {name: craq, session_timeout: 3s}
 workload: {name: register, keys: 2, round_robin_reads: true}
 nemesis:
   - {fault: slow, links: [[m1, z1], [m1, z2], [m1, z3], [m2, z1], [m2, z2], [m2, z3]], delay: 80ms, jitter: 20ms, at: 1500ms, duration: 3s, every: 6s}

@@ -149,16 +149,8 @@ def _with(chains: Sequence[Config], number: int, config: Config) -> tuple[Config
 
 def first_layout(nodes: Sequence[NodeId], chains: int = 1, spares: int = 0) -> Layout:
     """The first: the nodes but the last `spares` are shared out evenly among the chains, in order,
-    and the slots likewise. Raises ValueError where a chain would have none."""
-    if chains < 1:
-        raise ValueError("chains: at least one is needed")
-    if chains > SLOTS:
-        raise ValueError(f"chains: there are {SLOTS} slots, so there can be no more chains")
-    if spares < 0:
-        raise ValueError(f"spares: cannot be negative, got {spares}")
+    and the slots likewise. There must be a node for each chain."""
     members = nodes[: len(nodes) - spares]
-    if spares > len(nodes) or len(members) < chains:
-        raise ValueError(f"nodes: {len(nodes)} are too few for {chains} chains and {spares} spares")
     configs = tuple(
         Config(number + 1, tuple(members[first:end]))
         for number, (first, end) in enumerate(_parts(len(members), chains))
@@ -250,14 +242,3 @@ class Times(Struct, frozen=True):
     def fence(self) -> Nanos:
         """How long after its last grant a node may still believe in its lease."""
         return round(self.lease * (1 + self.drift)) + self.margin
-
-
-def checked(times: Times) -> Times:
-    """Return these times. Raises ValueError where they cannot work together."""
-    if not 0 < times.ping * 2 <= times.detect:
-        raise ValueError("detect: must be at least twice `ping`")
-    if times.ping * 2 > times.lease:
-        raise ValueError("lease: must be at least twice `ping`")
-    if not 0 <= times.drift < 1:
-        raise ValueError("drift: a share from 0 to 1")
-    return times

@@ -29,7 +29,7 @@ from weaklink.systems.craq.shard_migration import Moving
 from weaklink.systems.craq.store import Cell
 
 NEVER: Nanos = -(1 << 62)
-STRONG, EVENTUAL, BOUNDED = MODES = ("strong", "eventual", "bounded")
+STRONG, EVENTUAL, BOUNDED = ("strong", "eventual", "bounded")
 
 
 class Tolerance(Struct, frozen=True):

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from random import Random
-from typing import Any
+from typing import Annotated, Any, Literal
 
-from msgspec import UNSET
+from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, Nanos, duration, interval
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import (
+    Duration,
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    Options,
+    Period,
+)
 from weaklink.harness.client.coroutine import Ask, Running, Script, Sleep
 from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.contracts.system import (
+    MOST,
     Carries,
     Invariants,
     StateMachineSystem,
@@ -24,11 +33,9 @@ from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.administration import ADMINISTRATION, MOVES, Administrable, Administrator
 from weaklink.systems.craq.cluster_config import (
     NOWHERE,
-    PLACES,
-    TAIL,
+    SLOTS,
     Layout,
     Times,
-    checked,
     first_layout,
 )
 from weaklink.systems.craq.coordination import ElectedManager, Registered
@@ -37,7 +44,7 @@ from weaklink.systems.craq.manager import Manager
 from weaklink.systems.craq.message import Message, Moved, Record, Reply, Request
 from weaklink.systems.craq.node import Node
 from weaklink.systems.craq.operation import TXN
-from weaklink.systems.craq.read_path import BOUNDED, EVENTUAL, MODES, STRONG, Tolerance
+from weaklink.systems.craq.read_path import BOUNDED, STRONG, Tolerance
 from weaklink.systems.zookeeper.server import Server
 from weaklink.systems.zookeeper.state_machine import Machine
 from weaklink.systems.zookeeper.system import TICKS, ZooKeeper
@@ -47,21 +54,75 @@ PATIENT = 4  # times the timeout of other operations: how long an administrator'
 BREATH: Nanos = 20 * MS  # between two tries that found nobody ready
 
 
+class CraqOptions(Options):
+    """Chain replication with apportioned queries (CRAQ).
+
+    Attributes:
+        chains: The number of chains. Nodes and keys are divided evenly among them.
+        spares: The number of nodes, counted from the last, that join a chain only when needed.
+        join: The position at which a node joins or rejoins a chain.
+        apportioned: Let every replica serve reads. If false, only the tail does.
+        read_mode: The consistency of reads (section 2.3 of the paper).
+        bound: With bounded reads, the maximum staleness in time.
+        bound_versions: With bounded reads, the maximum staleness in versions.
+        timeout: A client's time limit for one operation.
+        lease: How long a node's lease is valid after it sent a heartbeat.
+        heartbeat: The time between a node's heartbeats to the manager.
+        failure_timeout: The time without a heartbeat after which a node is considered failed.
+        drift: The maximum relative difference between the rates of two clocks that leases tolerate.
+        lease_margin: Additional time that the manager waits for a lease to expire.
+        managers: The number of managers (m1, m2, ...), which elect one of them.
+        ensemble: The number of coordination servers (z1, z2, ...), which store the layout. With 0,
+            a single manager stores it on its own disk.
+        session_timeout: The timeout of sessions at the coordination service.
+        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+    """
+
+    chains: Annotated[int, Meta(ge=1, le=SLOTS)] = 1
+    spares: Annotated[int, Meta(ge=0)] = 0
+    join: Literal["tail", "middle", "head"] = "tail"
+    apportioned: bool = True
+    read_mode: Literal["strong", "eventual", "bounded"] = "strong"
+    bound: Duration | None = None
+    bound_versions: Annotated[int, Meta(ge=0)] | None = None
+    timeout: Period = SECOND
+    lease: Period = 600 * MS
+    heartbeat: Period = 100 * MS
+    failure_timeout: Period = 500 * MS
+    drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
+    lease_margin: Duration = 50 * MS
+    managers: Annotated[int, Meta(ge=1, le=MOST)] = 2
+    ensemble: Annotated[int, Meta(ge=0, le=MOST)] = 3
+    session_timeout: Period = 1500 * MS
+    bug: str | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        if errors := [
+            OptionError((key,), why, OptionCode.CONFLICT) for key, why in self._conflicts()
+        ]:
+            raise OptionErrors(errors)
+
+    def _conflicts(self) -> Iterator[tuple[str, str]]:
+        if not self.ensemble and self.managers > 1:
+            yield "managers", "must be 1 if `ensemble` is 0"
+        bounds = [name for name in ("bound", "bound_versions") if getattr(self, name) is not None]
+        if self.read_mode != BOUNDED:
+            yield from ((name, "requires `read_mode: bounded`") for name in bounds)
+        elif not bounds:
+            yield "read_mode", "`bounded` requires `bound` or `bound_versions`"
+        if self.read_mode != STRONG and not self.apportioned:
+            yield "read_mode", "must be `strong` if `apportioned` is false"
+        for name in ("failure_timeout", "lease"):
+            if getattr(self, name) < 2 * self.heartbeat:
+                yield name, "must be at least twice `heartbeat`"
+
+
 class Craq(StateMachineSystem):
-    """`nodes` replicas in `chains` chains, shared out evenly in order; the last `spares` are in
-    none until one is needed. The keys are shared out among the chains, too. A node that comes in,
-    or comes back, takes its place where `join` says: at the tail, in the middle or at the head.
+    """Chains of replicas, with managers that reconfigure them when a node fails.
 
-    The `managers` (m1, m2, ...) elect one of them through the ZooKeeper-like service, `ensemble`
-    servers of it (z1, z2, ...), which keeps the layout; `session` is the timeout of their sessions,
-    and of the replicas'. With `ensemble` 0 there is one manager, which keeps it on its own disk.
-
-    Administration: add-node and remove-node, of a node's name; begin-move and move-range, of slots
-    and the chain they are to be moved to (systems.craq.administration).
-
-    `apportioned=False` is plain chain replication: reads at the tail only. `timeout` is a client's
-    limit for one operation; the other times are those of systems.craq.layout.Times. With the
-    defaults a lost node is out of the chain about 0.7 s after it was last heard.
+    With the default options, a failed node is out of its chain about 0.7 s after its last
+    heartbeat. The administrative operations are add-node and remove-node, which take a node's
+    name, and begin-move and move-range, which take slots and a chain (systems.craq.administration).
 
     `append`, `increment` and `txn` start from the newest version of a key, and are refused where it
     is no list, or no number. A transaction of one chain is one entry of its log; one over
@@ -92,58 +153,35 @@ class Craq(StateMachineSystem):
     message = Message | ZooKeeper.message
     record = Record | ZooKeeper.record
 
-    def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        chains: int = 1,
-        spares: int = 0,
-        join: str = TAIL,
-        apportioned: bool = True,
-        read_mode: str = STRONG,
-        bound: str = "",
-        bound_versions: int | None = None,
-        timeout: str = "1s",
-        lease: str = "600ms",
-        ping: str = "100ms",
-        detect: str = "500ms",
-        drift: float = 0.1,
-        margin: str = "50ms",
-        managers: int = 2,
-        ensemble: int = 3,
-        session: str = "1500ms",
-    ) -> None:
-        if nodes < 1:
-            raise ValueError("nodes: at least one is needed")
-        if managers < 1:
-            raise ValueError("managers: at least one is needed")
-        if ensemble < 0:
-            raise ValueError("ensemble: cannot be negative")
-        if not ensemble and managers > 1:
-            raise ValueError("managers: without an ensemble there can be only one")
+    def __init__(self, nodes: int = 3, options: CraqOptions = CraqOptions()) -> None:
+        chains, spares, ensemble = options.chains, options.spares, options.ensemble
+        if nodes - spares < chains:
+            message = f"{nodes} nodes are too few for {chains} chains and {spares} spares"
+            raise OptionError(("spares" if spares else "chains",), message, OptionCode.CONFLICT)
         self.nodes = node_names(nodes)
-        if join not in PLACES:
-            raise ValueError(f"join: expected one of {', '.join(PLACES)}, got {join!r}")
         self.first = first_layout(self.nodes, chains, spares)
         hints = dict.fromkeys(MOVES, "`chains: 2` or more") if chains == 1 else {}
         self.supports = self.supports.difference(hints)
         self.capabilities = replace(self.capabilities, shards=chains, enabling_options=hints)
-        self.join = join
-        self.deciders = node_names(managers, "m")
+        self.join = options.join
+        self.deciders = node_names(options.managers, "m")
         self.servers = node_names(ensemble, "z")
         self.managers = (*self.deciders, *self.servers)
         if ensemble:
             self.roles = self.roles | ZooKeeper.roles
         self.node_type: type[Any] = Registered if ensemble else Node
         self.manager_type: type[Any] = ElectedManager if ensemble else Manager
-        self.session = interval(session)
-        self.apportioned = apportioned
-        self.tolerance = _tolerance(read_mode, bound, bound_versions)
-        if self.tolerance and not apportioned:
-            raise ValueError("read_mode: plain chain replication (apportioned: false) has one only")
-        self.timeout = interval(timeout)
-        self.times = checked(
-            Times(interval(ping), interval(lease), interval(detect), drift, duration(margin))
+        self.session = options.session_timeout
+        self.apportioned = options.apportioned
+        is_strong = options.read_mode == STRONG
+        self.tolerance = None if is_strong else Tolerance(options.bound, options.bound_versions)
+        self.timeout = options.timeout
+        self.times = Times(
+            options.heartbeat,
+            options.lease,
+            options.failure_timeout,
+            options.drift,
+            options.lease_margin,
         )
 
     def node(self, me: NodeId, rng: Random) -> Core:
@@ -174,22 +212,6 @@ class Craq(StateMachineSystem):
     def invariants(self) -> Invariants:
         """A fresh watcher."""
         return ChainInvariants()
-
-
-def _tolerance(mode: str, bound: str, versions: int | None) -> Tolerance | None:
-    """What the options of reading mean; None for strong reads. Raises ValueError."""
-    if mode not in MODES:
-        raise ValueError(f"read_mode: expected one of {', '.join(MODES)}, got {mode!r}")
-    has_bound = bool(bound) or versions is not None
-    if mode != BOUNDED and has_bound:
-        raise ValueError("bound: only with `read_mode: bounded`")
-    if mode == BOUNDED and not has_bound:
-        raise ValueError("read_mode: bounded needs a `bound`, or `bound_versions`")
-    if versions is not None and (type(versions) is not int or versions < 0):
-        raise ValueError(f"bound_versions: expected a number from 0, got {versions!r}")
-    if mode == EVENTUAL:
-        return Tolerance()
-    return Tolerance(duration(bound) if bound else None, versions) if mode == BOUNDED else None
 
 
 class Client:

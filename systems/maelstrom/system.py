@@ -13,13 +13,15 @@ from collections.abc import Mapping, Sequence
 from itertools import count
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Annotated, Any, Literal
 
-from weaklink.harness.base.durations import Nanos, duration
-from weaklink.harness.base.errors import nearest
+from msgspec import Meta
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import Duration, Options
 from weaklink.harness.client.coroutine import Ask, Running, Script
 from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.stdio_node import Body, Service, StdioSystem
+from weaklink.harness.contracts.stdio_node import Body, Service, StdioSystem, Topology
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
@@ -27,44 +29,41 @@ from weaklink.systems.maelstrom.services import services
 
 # Errors after which an operation certainly did not happen; after all others it may have.
 DEFINITE = (1, 10, 11, 12, 14, 20, 21, 22, 30)  # no set: a program may answer anything
-DISTRIBUTIONS = ("constant", "uniform", "exponential")
 SLOW = 10  # latencies that a client waits at least
 
 
+class MaelstromOptions(Options):
+    """A program that speaks Maelstrom's protocol on standard input and output.
+
+    Attributes:
+        bin: The program that each node runs, such as `./node`.
+        args: The program's arguments.
+        latency: The mean latency of messages between nodes.
+        latency_dist: The distribution of latencies.
+        timeout: How long a client waits for a response. It waits at least ten times `latency`.
+        topology: The neighbors that are suggested to each node. The broadcast workload sets it.
+    """
+
+    bin: Annotated[str, Meta(min_length=1)]
+    args: tuple[str | int | float, ...] = ()
+    latency: Duration = 0
+    latency_dist: Literal["constant", "uniform", "exponential"] = "constant"
+    timeout: Duration = 5 * SECOND
+    topology: Topology | None = None
+
+
 class Maelstrom(StdioSystem):
-    """`bin` is the program of a node, `args` what it is called with. Messages between nodes take
-    `latency`: always, or on average where `latency_dist` is uniform or exponential. Clients wait
-    `timeout` for an answer, or ten latencies. `topology` says who are neighbours in broadcast."""
+    """A cluster of programs that speak Maelstrom's protocol."""
 
     supports = frozenset({"rpc"})
 
-    def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        bin: str = "",
-        args: Sequence[str] = (),
-        latency: str = "0ms",
-        latency_dist: str = "constant",
-        timeout: str = "5s",
-        topology: str = "",
-    ) -> None:
-        if not bin:
-            raise ValueError("bin: name the program that is a node, such as ./node")
-        if isinstance(args, str):
-            raise ValueError(f"args: expected a list of words, got {args!r}")
-        if latency_dist not in DISTRIBUTIONS:
-            hint = nearest(latency_dist, DISTRIBUTIONS)
-            raise ValueError(f"latency_dist: unknown {latency_dist!r}: {hint}")
-        if topology and topology not in TOPOLOGIES:
-            hint = nearest(topology, set(TOPOLOGIES))
-            raise ValueError(f"topology: unknown {topology!r}: {hint}")
+    def __init__(self, nodes: int, options: MaelstromOptions) -> None:
         self.nodes = node_names(nodes, first=0)
-        self.name = Path(bin).stem
-        self.program = (bin, *map(str, args))
-        self._mean, self._dist = duration(latency), latency_dist
-        self._timeout = max(duration(timeout), SLOW * self._mean)
-        self._topology = topology
+        self.name = Path(options.bin).stem
+        self.program = (options.bin, *map(str, options.args))
+        self._mean, self._dist = options.latency, options.latency_dist
+        self._timeout = max(options.timeout, SLOW * self._mean)
+        self._topology = options.topology
 
     def greetings(self, me: NodeId) -> Sequence[Body]:
         """Who it is; and its neighbours, where the workload has such."""

@@ -17,13 +17,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from heapq import heappop, heappush
 from random import Random
-from typing import Any, Generic, TypeVar
+from typing import Annotated, Any, Generic, Literal, TypeVar
 
-from msgspec import Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos, interval
-from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import OptionCode, OptionError, Options, Period
 from weaklink.harness.client.coroutine import TIMER, Ask, Reply, Running, Script, Sleep
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
@@ -68,7 +68,6 @@ from weaklink.systems.raft.state_machine import (
 )
 
 ADMINISTRATION = frozenset({"add-node", "remove-node", "transfer"})
-INDEX, LEASE = MODES = ("index", "lease")  # of reads
 TRIES = 4  # nodes a client can try within the time of one operation
 PATIENT = 5  # an administrator's time limit, in those of other operations
 RETRY_FOR = 2 * SECOND  # so long a request is passed on to each new leader
@@ -101,13 +100,44 @@ class Answer(Struct, Generic[R], frozen=True, tag=True, array_like=True, gc=Fals
     result: R | None
 
 
+def check_spares(spares: int, nodes: int) -> None:
+    """Raise OptionError unless at least one node is a member from the start."""
+    if spares >= nodes:
+        message = f"expected fewer than the plan's {nodes} nodes, got {spares}"
+        raise OptionError(("spares",), message, OptionCode.OUT_OF_RANGE)
+
+
+class RaftOptions(Options):
+    """A linearizable key-value store on Raft.
+
+    Attributes:
+        timeout: A client's time limit for one operation.
+        election_timeout: The minimum time without a leader before a node starts an election. The
+            actual time is random, up to twice this value.
+        heartbeat: The time between a leader's heartbeats.
+        snapshot_every: The number of entries after which a snapshot replaces the log. 0 disables
+            snapshots.
+        keep_log: Keep compacted entries in a node's state dump.
+        spares: The number of nodes, counted from the last, that are not members until added.
+        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        read_mode: With `index`, the leader confirms its leadership for each read. With `lease`, it
+            answers at once while its lease is valid.
+        drift: The maximum relative difference between the rates of two clocks that leases tolerate.
+    """
+
+    timeout: Period = SECOND
+    election_timeout: Period = 300 * MS
+    heartbeat: Period = 60 * MS
+    snapshot_every: Annotated[int, Meta(ge=0)] = 10_000
+    keep_log: bool = False
+    spares: Annotated[int, Meta(ge=0)] = 0
+    read_mode: Literal["index", "lease"] = "index"
+    drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
+    bug: str | UnsetType = UNSET
+
+
 class RaftStore(StateMachineSystem):
-    """The system. `election_timeout` (to twice that, at random) and `heartbeat` are the Raft's;
-    `timeout` is the time a client gives an operation. After `snapshot_every` entries a snapshot
-    takes the place of the log (0: never); with `keep_log` a node's dump has those entries still.
-    The last `spare` nodes do not take part until they are added. `read_mode` is `index`, a round of
-    messages for each read, or `lease`: a leader answers at once while its lease runs, where two
-    clocks' speeds differ by no more than `drift` (a share)."""
+    """A linearizable key-value store on Raft."""
 
     name = "raft"
     roles = frozenset({"leader", "follower"})
@@ -118,27 +148,16 @@ class RaftStore(StateMachineSystem):
         states=frozenset({"snapshot"}), carried_operations={Write: Carries.of("command", Command)}
     )
 
-    def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        timeout: str | float = "1s",
-        election_timeout: str | float = "300ms",
-        heartbeat: str | float = "60ms",
-        snapshot_every: int = 10_000,
-        keep_log: bool = False,
-        spare: int = 0,
-        read_mode: str = INDEX,
-        drift: float = 0.1,
-    ) -> None:
-        if not 0 <= spare < nodes:
-            raise UserError(f"spare: {spare} of {nodes} nodes cannot stay outside at first")
-        self.spare = spare
+    def __init__(self, nodes: int = 3, options: RaftOptions = RaftOptions()) -> None:
+        check_spares(options.spares, nodes)
+        self.spare = options.spares
         self.nodes = node_names(nodes)
-        self.timeout = interval(timeout)
-        timing = Timing(interval(election_timeout), interval(heartbeat))
-        self.timing = replace(timing, lease=_lease(read_mode, timing.steadfast, drift))
-        self.retention = Retention(snapshot_every, keep_log)
+        self.timeout = options.timeout
+        self.timing = Timing(options.election_timeout, options.heartbeat)
+        if options.read_mode == "lease":
+            lease = round(self.timing.steadfast / (1 + options.drift))
+            self.timing = replace(self.timing, lease=lease)
+        self.retention = Retention(options.snapshot_every, options.keep_log)
         self.node_type: type[Replica] = Replica
         self.machine_type: type[Values] = Values
 
@@ -161,15 +180,6 @@ class RaftStore(StateMachineSystem):
     def invariants(self) -> Invariants:
         """The promises of Raft."""
         return ReplicaInvariants()
-
-
-def _lease(mode: str, steadfast: Nanos, drift: float) -> Nanos:
-    """The length of a leader's lease (ns). Raises UserError."""
-    if mode not in MODES:
-        raise UserError(f"read_mode: expected one of {', '.join(MODES)}, got {mode!r}")
-    if not 0 <= drift < 1:
-        raise UserError(f"drift: expected a share from 0 to 1, got {drift!r}")
-    return 0 if mode == INDEX else round(steadfast / (1 + drift))
 
 
 Waiting = tuple[NodeId, Any, Nanos]  # a client, the Read it sent, and when

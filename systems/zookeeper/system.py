@@ -43,9 +43,12 @@ session is one with f "session" and value opened, moved, closed or expired.
 from __future__ import annotations
 
 from random import Random
+from typing import Annotated, Literal
 
-from weaklink.harness.base.durations import interval
-from weaklink.harness.base.errors import UserError
+from msgspec import UNSET, Meta, UnsetType
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.options import Options, Period
 from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.contracts.system import (
     Carries,
@@ -59,7 +62,12 @@ from weaklink.systems.raft.invariant import ReplicaInvariants
 from weaklink.systems.raft.message import record_types, wire_types
 from weaklink.systems.raft.raft import Timing
 from weaklink.systems.raft.replicated_service import Retention
-from weaklink.systems.raft.store import ADMINISTRATION, PATIENT, Administrable
+from weaklink.systems.raft.store import (
+    ADMINISTRATION,
+    PATIENT,
+    Administrable,
+    check_spares,
+)
 from weaklink.systems.zookeeper.client import ZooKeeperClient
 from weaklink.systems.zookeeper.message import (
     Command,
@@ -81,7 +89,6 @@ from weaklink.systems.zookeeper.server import Server
 from weaklink.systems.zookeeper.state_machine import Machine
 from weaklink.systems.zookeeper.znodes import MEMORY
 
-READ_MODES = ("plain", "sync")
 OPERATIONS = frozenset(
     {
         *("read", "write", "cas"),
@@ -93,13 +100,38 @@ OPERATIONS = frozenset(
 TICKS = 6  # of a session's timeout, one such part is how often servers tell whom they have heard
 
 
+class ZooKeeperOptions(Options):
+    """A ZooKeeper-like coordination service on the bundled Raft log.
+
+    Attributes:
+        read_mode: With `sync`, a client syncs before it reads a register, which is linearizable.
+        timeout: A client's time limit for one operation.
+        election_timeout: The minimum time without a leader before a node starts an election. The
+            actual time is random, up to twice this value.
+        heartbeat: The time between a leader's heartbeats.
+        snapshot_every: The number of entries after which a snapshot replaces the log. 0 disables
+            snapshots.
+        keep_log: Keep compacted entries in a node's state dump.
+        spares: The number of nodes, counted from the last, that are not members until added.
+        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        session_timeout: The time after which the session of a silent client expires.
+        tree_limit: The maximum size of a server's tree, in bytes.
+    """
+
+    read_mode: Literal["plain", "sync"] = "plain"
+    timeout: Period = SECOND
+    session_timeout: Period = 6 * SECOND
+    election_timeout: Period = 300 * MS
+    heartbeat: Period = 60 * MS
+    snapshot_every: Annotated[int, Meta(ge=0)] = 10_000
+    keep_log: bool = False
+    spares: Annotated[int, Meta(ge=0)] = 0
+    tree_limit: Annotated[int, Meta(ge=0)] = MEMORY
+    bug: str | UnsetType = UNSET
+
+
 class ZooKeeper(StateMachineSystem):
-    """The system. `read_mode` is how a register is read: "plain" or "sync". `timeout` is the time a
-    client gives an operation, `session_timeout` that after which a silent client's session is
-    ended; `election_timeout` (to twice that, at random) and `heartbeat` are the log's. After
-    `snapshot_every` entries a snapshot takes the place of the log (0: never); with `keep_log` a
-    server's dump has those entries still. `tree_limit` is the most that a server's tree may hold,
-    in bytes. The last `spare` servers do not take part until they are added."""
+    """A ZooKeeper-like coordination service on the bundled Raft log."""
 
     name = "zookeeper"
     roles = frozenset({"leader", "follower"})
@@ -126,32 +158,16 @@ class ZooKeeper(StateMachineSystem):
         },
     )
 
-    def __init__(
-        self,
-        nodes: int = 3,
-        *,
-        read_mode: str = "plain",
-        timeout: str | float = "1s",
-        session_timeout: str | float = "6s",
-        election_timeout: str | float = "300ms",
-        heartbeat: str | float = "60ms",
-        snapshot_every: int = 10_000,
-        keep_log: bool = False,
-        tree_limit: int = MEMORY,
-        spare: int = 0,
-    ) -> None:
-        if read_mode not in READ_MODES:
-            raise ValueError(f"read_mode: expected plain or sync, got {read_mode!r}")
-        if not 0 <= spare < nodes:
-            raise UserError(f"spare: {spare} of {nodes} nodes cannot stay outside at first")
+    def __init__(self, nodes: int = 3, options: ZooKeeperOptions = ZooKeeperOptions()) -> None:
+        check_spares(options.spares, nodes)
         self.nodes = node_names(nodes)
-        self.spare = spare
-        self.read_mode = read_mode
-        self.timeout = interval(timeout)
-        self.session_timeout = interval(session_timeout)
-        self.timing = Timing(interval(election_timeout), interval(heartbeat))
-        self.retention = Retention(snapshot_every, keep_log)
-        self.tree_limit = tree_limit
+        self.spare = options.spares
+        self.read_mode = options.read_mode
+        self.timeout = options.timeout
+        self.session_timeout = options.session_timeout
+        self.timing = Timing(options.election_timeout, options.heartbeat)
+        self.retention = Retention(options.snapshot_every, options.keep_log)
+        self.tree_limit = options.tree_limit
         self.node_type: type[Server] = Server
         self.machine_type: type[Machine] = Machine
         self.client_type: type[ZooKeeperClient] = ZooKeeperClient

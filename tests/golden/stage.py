@@ -14,6 +14,7 @@ from msgspec import json
 
 from tests.golden.line import Words
 from weaklink.harness.base.durations import Nanos, duration
+from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientCore,
@@ -88,8 +89,10 @@ class Stage:
 
     def _do_service(self, name: str, *options: str) -> None:
         """`service raft nodes=3 snapshot_every=5`: start the nodes."""
-        given = dict(option.split("=") for option in options)
-        self._system = self._plant(KINDS[name](**{k: _value(v) for k, v in given.items()}))
+        given = {key: _value(text) for key, text in (option.split("=") for option in options)}
+        nodes, declared = given.pop("nodes"), options_type(KINDS[name])
+        assert declared is not None
+        self._system = self._plant(KINDS[name](nodes, convert_options(declared, given)))
         self._invariants = self._system.invariants()
         for node in everyone(self._system):
             self._disks[node] = []

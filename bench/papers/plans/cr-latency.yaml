@@ -9,9 +9,9 @@ system:
   managers: 1
   ensemble: 0
   timeout: 4s
-  ping: 60s               # nobody asks whether anybody lives while this lasts
+  heartbeat: 60s          # nobody asks whether anybody lives while this lasts
   lease: 600s
-  detect: 300s
+  failure_timeout: 300s
 workload: {name: register, keys: 1}
 time_limit: 60s
 concurrency: 1

@@ -8,9 +8,9 @@ system:
   managers: 1
   ensemble: 0
   timeout: 60s
-  ping: 60s               # nobody asks whether anybody lives while this lasts
+  heartbeat: 60s          # nobody asks whether anybody lives while this lasts
   lease: 600s
-  detect: 300s
+  failure_timeout: 300s
 workload: {name: register, keys: 200, read_ratio: 0.5}
 time_limit: 24s
 concurrency: 25

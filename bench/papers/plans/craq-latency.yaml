@@ -1,7 +1,7 @@
 title: A clean read is faster than a dirty one, and that than a write, which waits for the whole chain (CRAQ, figure 9)
 description: >
   Few clients, so that hardly anything waits: some read one object, and one writes it again and again.
-system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, ping: 300ms, detect: 5s, lease: 6s}
+system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, heartbeat: 300ms, failure_timeout: 5s, lease: 6s}
 workload: {name: load, keys: 1, writers: 2, write_rate: 60}
 concurrency: 8
 time_limit: 1s

@@ -2,7 +2,7 @@ title: Reads fall towards twice those of a plain chain as writes to the same obj
 description: >
   All clients read one object, and some write it at a given rate. While a write is under way the head
   and the middle hold a dirty version, and must ask the tail which one is committed.
-system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, ping: 300ms, detect: 5s, lease: 6s}
+system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, heartbeat: 300ms, failure_timeout: 5s, lease: 6s}
 workload: {name: load, keys: 1, writers: 15, write_rate: 100}
 concurrency: 315          # 100 readers at each node, as many as keep every node busy also while they wait for the tail
 time_limit: 400ms

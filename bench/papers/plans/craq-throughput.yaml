@@ -2,7 +2,7 @@ title: Reads grow with the chain under CRAQ, and not under plain chain replicati
 description: >
   As many clients as saturate every node. The nodes' costs are stated below; how many reads and writes
   a second come out of them is the protocol's doing.
-system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, ping: 300ms, detect: 5s, lease: 6s}
+system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, heartbeat: 300ms, failure_timeout: 5s, lease: 6s}
 workload: {name: load, keys: 100}
 concurrency: 25n
 time_limit: 400ms

@@ -8,9 +8,9 @@ system:
   managers: 1
   ensemble: 0
   timeout: 60s
-  ping: 60s               # nobody asks whether anybody lives while this lasts
+  heartbeat: 60s          # nobody asks whether anybody lives while this lasts
   lease: 600s
-  detect: 300s
+  failure_timeout: 300s
 nodes: 3
 workload: {name: register, keys: 640, read_ratio: 0}
 time_limit: 8s

@@ -22,12 +22,13 @@ pytestmark = [pytest.mark.real, pytest.mark.ci]
 STORE = """
 from weaklink import for_plans
 from weaklink.bugs.craq import VARIANTS
-from weaklink.systems.craq.system import Craq
+from weaklink.harness.base.options import convert_options
+from weaklink.systems.craq.system import Craq, CraqOptions
 
 
 @for_plans
 def store(nodes, **options):
-    built = Craq(nodes=nodes, **options)
+    built = Craq(nodes, convert_options(CraqOptions, options))
     for bug in {bugs!r}:
         built = VARIANTS[bug].make(built)
     return built

@@ -62,7 +62,8 @@ WITNESSES = {
         time_limit: 2s
     """,
     "lease-ends-at-tick": """
-        system: {name: craq, managers: 1, ensemble: 0, ping: 300ms, lease: 610ms, detect: 600ms}
+        system: {name: craq, managers: 1, ensemble: 0, heartbeat: 300ms, lease: 610ms,
+                 failure_timeout: 600ms}
         workload: {name: register, keys: 1, readers: {node: n3, threads: 2}}
         nemesis: [{fault: partition, targets: [n3], at: 1s, duration: 1500ms}]
         concurrency: 30
@@ -70,7 +71,8 @@ WITNESSES = {
         time_limit: 2500ms
     """,
     "refusal-at-head": """
-        system: {name: craq, managers: 1, ensemble: 0, ping: 50ms, lease: 100ms, detect: 100ms}
+        system: {name: craq, managers: 1, ensemble: 0, heartbeat: 50ms, lease: 100ms,
+                 failure_timeout: 100ms}
         workload: {name: cas-register, keys: 20, read_ratio: 0}
         nemesis: [{fault: partition, targets: [n1], at: 500ms, duration: 2s}]
         nodes: 5

@@ -13,6 +13,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     Compact,
@@ -28,7 +29,7 @@ from weaklink.systems.raft.invariant import ReplicaInvariants
 from weaklink.systems.raft.message import Administer, Administered
 from weaklink.systems.raft.replicated_service import Host
 from weaklink.systems.raft.state_machine import Put
-from weaklink.systems.raft.store import RaftStore, Write
+from weaklink.systems.raft.store import RaftOptions, RaftStore, Write
 
 
 class Net:
@@ -42,7 +43,8 @@ class Net:
         plant: Callable[[Any], Any] = lambda system: system,
         **options: Any,
     ) -> None:
-        self.system: Any = plant(RaftStore(nodes, snapshot_every=every, **options))
+        typed = convert_options(RaftOptions, {"snapshot_every": every, **options})
+        self.system: Any = plant(RaftStore(nodes, typed))
         self.rng = Random(seed)
         self.now: Nanos = 0
         self.loss = self.double = self.shuffle = 0.0

@@ -221,7 +221,7 @@ def test_a_strangers_plan_with_tune_imports_nothing(
     (tmp_path / "stranger.py").write_text("raise SystemExit('imported')")
     monkeypatch.syspath_prepend(tmp_path)
     for system, workload in (("stranger:It", "register"), ("raft", "stranger:it")):
-        load_plan({"name": "x", "system": system, "workload": workload, "overrides": {"spare": 1}})
+        load_plan({"name": "x", "system": system, "workload": workload, "overrides": {"spares": 1}})
 
 
 def test_a_wrong_tune_of_a_service_is_named() -> None:

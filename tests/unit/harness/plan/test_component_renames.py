@@ -78,3 +78,20 @@ def test_old_workload_options_are_translated(system: str, old: str, new: str) ->
     assert_equivalent(
         f"system: {system}", f"workload: {{name: {old}}}", f"workload: {{name: {new}}}"
     )
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("{name: raft, spare: 1}", "{name: raft, spares: 1}"),
+        ("{name: zookeeper, spare: 1}", "{name: zookeeper, spares: 1}"),
+        ("{name: craq, ping: 9ms, detect: 1}", "{name: craq, heartbeat: 9ms, failure_timeout: 1}"),
+        (
+            "{name: craq, margin: 0, session: 3}",
+            "{name: craq, lease_margin: 0, session_timeout: 3}",
+        ),
+        ("craq, overrides: {ping: 9ms}", "craq, overrides: {heartbeat: 9ms}"),
+    ],
+)
+def test_old_system_options_are_translated(old: str, new: str) -> None:
+    assert_equivalent("workload: register", f"system: {old}", f"system: {new}")

@@ -98,22 +98,6 @@ def test_option_of_the_workload_that_the_system_is_given_otherwise_is_refused() 
     assert [field for field, _ in wrong(asked, bound="500ms")] == ["workload.bound"]
 
 
-@pytest.mark.parametrize(
-    ("system", "option", "value", "what"),
-    [
-        ("craq", "spares", -1, "cannot be negative, got -1"),
-        ("craq", "ensemble", -1, "cannot be negative"),
-        ("raft", "timeout", "0s", "too short: '0s' (1ms or more)"),  # no time would ever pass
-    ],
-)
-def test_value_that_a_system_cannot_have_is_refused_with_its_option(
-    system: str, option: str, value: Any, what: str
-) -> None:
-    assert build.validate(replace(plan(), system=Named(system, {option: value}))) == [
-        (f"system.{option}", f"system {system!r}: {option}: {what}")
-    ]
-
-
 def test_fault_that_the_driver_cannot_do_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SimDriver, "supported_actions", frozenset({Cut, Mend}))
     assert build.validate(plan(fault="kill")) == [

@@ -9,12 +9,13 @@ from msgspec import UNSET
 
 from tests.support.builders.craq_chains import laid
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.state_machine import Complete, Send
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.craq.cluster_config import Config
 from weaklink.systems.craq.message import Moved, NotReady, Reply, Request
-from weaklink.systems.craq.system import Craq
+from weaklink.systems.craq.system import Craq, CraqOptions
 
 CHAIN = Config(3, ("n3", "n1", "n2"))
 
@@ -23,7 +24,9 @@ class Talk:
     """A client of "n2", and what it has said last."""
 
     def __init__(self, **options: Any) -> None:
-        self.core = Craq(3, **options).client("c1", "n2", stream(1, "c1"))
+        self.core = Craq(3, convert_options(CraqOptions, options)).client(
+            "c1", "n2", stream(1, "c1")
+        )
         self.sent: list[tuple[str, Request]] = []
         self.done: Op | None = None
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 from msgspec.structs import replace
 
 from weaklink.systems.craq.cluster_config import (
@@ -31,16 +30,6 @@ def test_no_two_chains_ever_have_an_epoch_in_common() -> None:
         epochs = [config.epoch for config in layout.chains]
         assert len(set(epochs)) == 3
         assert max(epochs) < layout.version
-
-
-@pytest.mark.parametrize(
-    ("nodes", "chains", "spares"), [(2, 3, 0), (3, 1, 3), (3, 0, 0), (80, 65, 0), (3, 1, -1)]
-)
-def test_layout_in_which_a_chain_would_be_empty_is_refused(
-    nodes: int, chains: int, spares: int
-) -> None:
-    with pytest.raises(ValueError):
-        first_layout([f"n{i}" for i in range(nodes)], chains, spares)
 
 
 def test_every_key_belongs_to_one_chain_and_stays_there() -> None:

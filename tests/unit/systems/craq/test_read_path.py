@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from tests.support.builders.craq_chains import Chain, laid
 from weaklink.bugs.craq import VARIANTS
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.systems.craq.catch_up import CHUNK, NEAR
 from weaklink.systems.craq.cluster_config import Config
 from weaklink.systems.craq.message import Ack, Moved, NotReady, Query, Reply, Update
 from weaklink.systems.craq.read_path import Tolerance
-from weaklink.systems.craq.system import Craq
+from weaklink.systems.craq.system import Craq, CraqOptions
 
 EVENTUAL = Tolerance()
 HALF = Tolerance(time=500 * MS)  # by a node's own clock 454 ms, since that may be a tenth slow
@@ -204,26 +204,13 @@ def test_both_bounds_hold_together() -> None:
 
 
 def test_planted_bug_looks_at_no_bound() -> None:
-    system = VARIANTS["bound-ignored"].make(Craq(3, read_mode="bounded", bound="500ms"))
+    system = VARIANTS["bound-ignored"].make(
+        Craq(3, CraqOptions(read_mode="bounded", bound=500 * MS))
+    )
     node = system.node("n2", stream(1, "n2"))
     assert node.reading.freshness.allows(None, 0, -(10**18), 10**18)
 
 
-@pytest.mark.parametrize(
-    ("options", "word"),
-    [
-        ({"read_mode": "stale"}, "strong, eventual, bounded"),
-        ({"read_mode": "bounded"}, "bound_versions"),
-        ({"bound": "1s"}, "read_mode: bounded"),
-        ({"read_mode": "bounded", "bound_versions": -1}, "bound_versions"),
-        ({"read_mode": "eventual", "apportioned": False}, "apportioned"),
-    ],
-)
-def test_read_modes_that_cannot_be_are_refused(options: dict[str, Any], word: str) -> None:
-    with pytest.raises(ValueError, match=word):
-        Craq(3, **options)
-
-
 def test_read_modes_are_options_of_the_system() -> None:
-    spec = SystemSpec("craq", 3, {"read_mode": "bounded", "bound": "200ms", "bound_versions": 0})
-    assert Craq(spec.nodes, **spec.options).tolerance == Tolerance(200 * MS, 0)
+    options = {"read_mode": "bounded", "bound": "200ms", "bound_versions": 0}
+    assert Craq(3, convert_options(CraqOptions, options)).tolerance == Tolerance(200 * MS, 0)

@@ -6,10 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-import pytest
 from hypothesis import given, strategies as st
 
-from weaklink.systems.craq.cluster_config import Times, checked
 from weaklink.systems.craq.message import BEGIN, COMMIT, Entry, Stage, Write
 from weaklink.systems.craq.store import Store
 
@@ -135,8 +133,3 @@ def test_common_part_of_two_logs_is_where_they_were_the_same(
     while slow < min(len(mine), len(theirs)) and mine[slow] == theirs[slow]:
         slow += 1
     assert store(*mine).common(store(*theirs).stretches()) == slow
-
-
-def test_times_that_cannot_work_are_refused() -> None:
-    with pytest.raises(ValueError, match="lease"):
-        checked(Times(ping=400, lease=600, detect=900))

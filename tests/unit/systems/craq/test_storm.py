@@ -120,7 +120,7 @@ VARIANTS: dict[str, dict[str, Any]] = {
     "many-managers": {"managers": 3, "ensemble": 5},
     "joins-at-the-head": {"nodes": 4, "join": "head"},
     "joins-in-the-middle": {"nodes": 4, "join": "middle"},
-    "slow-leases": {"lease": "1s", "ping": "200ms", "detect": "800ms"},
+    "slow-leases": {"lease": "1s", "heartbeat": "200ms", "failure_timeout": "800ms"},
 }
 
 

@@ -11,14 +11,16 @@ from msgspec import UNSET
 from tests.support.options import build_workload
 from weaklink.harness.contracts.state_machine import Complete, Send
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.maelstrom.system import Maelstrom
+from weaklink.systems.maelstrom.system import Maelstrom, MaelstromOptions
 from weaklink.workloads.maelstrom import MAELSTROM
 
 
 def client(workload: str) -> Any:
     made = build_workload(MAELSTROM[workload], nodes=("n0", "n1"), rng=Random(0))
     assert made.wrap is not None
-    return made.wrap(Maelstrom(2, bin="x").client("c0", "n0", Random(0)), "c0", Random(0))
+    return made.wrap(
+        Maelstrom(2, MaelstromOptions(bin="x")).client("c0", "n0", Random(0)), "c0", Random(0)
+    )
 
 
 def told(core: Any, op: Op, *answers: dict[str, Any]) -> tuple[list[dict[str, Any]], Op]:

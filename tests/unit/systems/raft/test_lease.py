@@ -5,10 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-import pytest
-
 from weaklink.harness.base.durations import MS
-from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.state_machine import Send
 from weaklink.systems.raft.message import (
     Append,
@@ -23,7 +20,7 @@ from weaklink.systems.raft.message import (
     index_of,
 )
 from weaklink.systems.raft.raft import FIRST, Raft, Timing
-from weaklink.systems.raft.store import RaftStore
+from weaklink.systems.raft.store import RaftOptions, RaftStore
 
 ELECTION = 300 * MS
 TIMING = Timing(ELECTION, 60 * MS, lease=200 * MS)
@@ -156,18 +153,6 @@ def test_whom_the_leader_named_is_voted_for_at_once() -> None:
 
 
 def test_a_lease_is_shorter_than_voters_wait_by_the_drift() -> None:
-    store = RaftStore(read_mode="lease", drift=0.25)
+    store = RaftStore(3, RaftOptions(read_mode="lease", drift=0.25))
     assert store.timing.lease == store.timing.steadfast * 4 // 5
     assert RaftStore().timing.lease == 0
-
-
-@pytest.mark.parametrize(
-    ("options", "message"),
-    [
-        ({"read_mode": "leese"}, "read_mode: expected one of index, lease"),
-        ({"drift": 1.0}, "drift:"),
-    ],
-)
-def test_wrong_option_is_refused(options: dict[str, Any], message: str) -> None:
-    with pytest.raises(UserError, match=message):
-        RaftStore(**options)

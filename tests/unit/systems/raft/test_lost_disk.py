@@ -44,7 +44,7 @@ def test_new_ensemble_waits_for_the_last_of_its_members() -> None:
 
 def test_node_without_peers_or_that_joins_later_needs_nobody_to_vouch_for_it() -> None:
     assert kinds(Net(nodes=1)) == {"n1": FIRST}
-    assert kinds(Net(nodes=2, spare=1)) == {"n1": FIRST, "n2": LATER}
+    assert kinds(Net(nodes=2, spares=1)) == {"n1": FIRST, "n2": LATER}
 
 
 def test_what_a_node_is_survives_a_restart_and_a_snapshot() -> None:

@@ -22,7 +22,7 @@ from weaklink.systems.raft.state_machine import Get, Value
 
 
 def test_spare_node_does_not_take_part_until_it_is_added() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     net.elect()
     net.write(5)
     assert net.voters() == ["n1", "n2", "n3"]
@@ -34,7 +34,7 @@ def test_spare_node_does_not_take_part_until_it_is_added() -> None:
 
 
 def test_node_that_is_added_catches_up_before_it_votes() -> None:
-    net = Net(nodes=4, spare=1, every=20)
+    net = Net(nodes=4, spares=1, every=20)
     leader = net.elect()
     net.write(50)
     net.cut = {"n4"}
@@ -48,7 +48,7 @@ def test_node_that_is_added_catches_up_before_it_votes() -> None:
 
 
 def test_learner_is_made_a_voter_by_the_next_leader() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     leader = net.elect()
     net.cut = {"n4"}
     with pytest.raises(AssertionError, match="does not come about"):
@@ -61,7 +61,7 @@ def test_learner_is_made_a_voter_by_the_next_leader() -> None:
 
 
 def test_adding_a_member_and_removing_a_stranger_is_done_already() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     leader = net.elect()
     last = net.up[leader].raft.log.last
     assert net.administer("add-node", "n2").done
@@ -141,7 +141,7 @@ def test_node_that_only_knows_its_own_removal_can_still_bring_it_about() -> None
 
 
 def test_one_change_waits_for_the_one_before_to_be_committed() -> None:
-    net = Net(nodes=5, spare=2)
+    net = Net(nodes=5, spares=2)
     leader = net.elect()
     net.cut = set(net.up) - {leader}
     net.tell(leader, _administer("add-node", "n4"), "admin")
@@ -151,7 +151,7 @@ def test_one_change_waits_for_the_one_before_to_be_committed() -> None:
 
 def test_new_leader_changes_nothing_before_it_has_committed_in_its_term() -> None:
     """The fix to the thesis: else two majorities that do not meet could be in force at once."""
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     net.elect()
     fresh = next(n for n, core in net.up.items() if n != "n4" and not core.raft.leads)
     core = net.up[fresh]
@@ -168,7 +168,7 @@ def test_new_leader_changes_nothing_before_it_has_committed_in_its_term() -> Non
 
 
 def test_change_that_was_not_committed_is_undone_with_its_entry() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     leader = net.elect()
     net.cut = {leader}
     net.tell(leader, _administer("add-node", "n4"), "admin")
@@ -182,7 +182,7 @@ def test_change_that_was_not_committed_is_undone_with_its_entry() -> None:
 
 @pytest.mark.parametrize("every", [0, 20])
 def test_members_are_remembered_after_a_restart(every: int) -> None:
-    net = Net(nodes=4, spare=1, every=every)
+    net = Net(nodes=4, spares=1, every=every)
     net.elect()
     net.administer("add-node", "n4")
     net.administer("remove-node", "n1")
@@ -198,7 +198,7 @@ def test_members_are_remembered_after_a_restart(every: int) -> None:
 
 
 def test_node_that_catches_up_by_a_snapshot_learns_the_members_from_it() -> None:
-    net = Net(nodes=4, spare=1, every=20)
+    net = Net(nodes=4, spares=1, every=20)
     net.elect("n1")
     net.cut = {"n3"}
     net.administer("add-node", "n4")
@@ -210,7 +210,7 @@ def test_node_that_catches_up_by_a_snapshot_learns_the_members_from_it() -> None
 
 
 def test_everybody_says_who_the_members_are_once_that_is_committed() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     net.elect()
     net.administer("add-node", "n4")
     net.run(200 * MS)
@@ -254,13 +254,13 @@ def test_leader_takes_up_its_duties_again_where_its_heir_does_not_come() -> None
 
 
 def test_spare_node_may_not_lead() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     net.elect()
     assert "does not vote" in net.administer("transfer", "n4").refused
 
 
 def test_everybody_enrols_with_the_first_members_only() -> None:
-    net = Net(nodes=4, spare=1)
+    net = Net(nodes=4, spares=1)
     net.run(1 * SECOND)
     assert net.carried[Enrol] == 6
 
@@ -289,7 +289,7 @@ def test_storm_of_changes_breaks_no_promise(seeds: Seeds) -> None:
             make=administered(),
             kinds=KINDS if seed % 4 else ("calm",),
             recovery=4 * SECOND,
-            options={"spare": spare, "snapshot_every": (0, 20)[seed % 2]},
+            options={"spares": spare, "snapshot_every": (0, 20)[seed % 2]},
         )
         assert run.ending.violation is None
         done |= {op.f for op in run.client_ops if op.type == "ok"}
