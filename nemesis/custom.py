@@ -9,9 +9,10 @@ What undoes it follows from what was done.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from inspect import signature
 from random import Random
+from types import new_class
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
@@ -117,13 +118,18 @@ def build_custom_package(
         OptionErrors: If options are invalid.
         OptionError: If the schedule is incomplete.
     """
-    if declared := options_type(act):
-        own = {key: value for key, value in entry.items() if key not in SCHEDULE_KEYS}
-        arguments = {"options": convert_options(declared, own)}
-    else:
-        parameters = list(signature(act).parameters)[2:]
-        own = arguments = {key: value for key, value in entry.items() if key in parameters}
-    rest = {key: value for key, value in entry.items() if key in SCHEDULE_KEYS or key not in own}
-    schedule = convert_options(ScheduleOptions, rest)
+    declared = options_type(act)
+    keys = declared.__struct_encode_fields__ if declared else tuple(signature(act).parameters)[2:]
+    schedule = convert_options(_schedule_with_keys(keys), entry)
+    own = {key: value for key, value in entry.items() if key in keys}
+    arguments = {"options": convert_options(declared, own)} if declared else own
     nemesis = Own(partial(act, **arguments), name, getattr(act, "needs", frozenset()))
     return schedule_fault(Fault(nemesis, BEGIN, END), schedule, "", rng, interval, name)
+
+
+@cache
+def _schedule_with_keys(keys: tuple[str, ...]) -> type[ScheduleOptions]:
+    """Return a subclass of ScheduleOptions that also accepts `keys`, with any value."""
+    own = [key for key in keys if key not in SCHEDULE_KEYS]
+    body = {"__annotations__": dict.fromkeys(own, Any), **dict.fromkeys(own)}
+    return new_class("CustomFaultOptions", (ScheduleOptions,), exec_body=lambda it: it.update(body))
