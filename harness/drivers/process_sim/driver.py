@@ -31,10 +31,11 @@ from weaklink.harness.drivers.live.hosts.probe import check_can_drop_root
 from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, step, told
 from weaklink.harness.drivers.process_sim.disk import Disk
 from weaklink.harness.drivers.process_sim.fs_isolation import Apart
+from weaklink.harness.drivers.process_sim.guest_acceptor import CONTROLLER
 from weaklink.harness.drivers.process_sim.host import Process, guest_environment
 from weaklink.harness.drivers.process_sim.native_server import Beside, check_namespaces
 from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
-from weaklink.harness.drivers.process_sim.simulator import CONTROLLER, World
+from weaklink.harness.drivers.process_sim.simulator import World
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
 from weaklink.harness.history import assertions
 from weaklink.harness.history.formatting import few

@@ -24,7 +24,7 @@ LOCAL_LATENCY = AT_HOME[0]  # Between two processes of one host.
 
 
 class ProcessControl(Surroundings, Protocol):
-    """The part of the simulator that guest requests act on."""
+    """The part of the simulator that new guests and their requests act on."""
 
     schedule: Schedule
     notes: dict[RunNote, None]

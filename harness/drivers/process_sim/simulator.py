@@ -12,7 +12,6 @@ import heapq
 import marshal
 import os
 import re
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -25,19 +24,19 @@ from weaklink.harness.drivers.live.native_build import built
 from weaklink.harness.drivers.live.open_files import allow_files
 from weaklink.harness.drivers.process_sim import seccomp
 from weaklink.harness.drivers.process_sim.fork_server import INSIDE, VARIABLE
+from weaklink.harness.drivers.process_sim.guest_acceptor import GuestAcceptor
 from weaklink.harness.drivers.process_sim.guest_requests import (
     LOCAL_LATENCY,
     ONLY_PYTHON,
     GuestRequests,
 )
-from weaklink.harness.drivers.process_sim.host import PATIENCE, Host, Item, Process
+from weaklink.harness.drivers.process_sim.host import Host, Item, Process
 from weaklink.harness.drivers.process_sim.network import Network
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.scheduler import Schedule
 from weaklink.harness.drivers.process_sim.workspace import Workspace
 
 LIBC_SHIM = Path(__file__).with_name("native") / "libc_shim.c"
-CONTROLLER = "the controller"  # The name of the only process that is not under test.
 # Interpreter flags that prevent the guest code from being loaded.
 ISOLATING_FLAGS = re.compile(r"python[\d.]*(?: -[bBOPsu]+)* (-[bBOPsu]*[IES]\w*)(?: |$)")
 PARTLY = "clocks, sleeps and connections of C code are not simulated"
@@ -74,7 +73,7 @@ class World:
         allow_files(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0
-        self._fsync, self._date = fsync, date
+        self._date = date
         self.hosts: dict[str, Host] = {}
         self.processes: dict[int, Process] = {}
         for name in names:
@@ -95,12 +94,12 @@ class World:
         self.is_over = False
         self._process_count = self._event_count = 0
         self._queue: list[tuple[Nanos, int, Callable[..., None], tuple[Any, ...]]] = []
-        self._connecting: list[Process] = []  # Started, but not yet scheduled for a first turn.
         self._trace = hashlib.sha256()
         self._requests = GuestRequests(self)
         self._handlers = {**self._requests.handlers, **self.network.calls}
         self._workspace = Workspace()
         self.folder = self._workspace.path
+        self._acceptor = GuestAcceptor(self, self._workspace, seed, fsync)
 
     def at(self, when: Nanos, do: Callable[..., None], *args: Any) -> None:
         """Schedule the call `do(*args)`."""
@@ -204,14 +203,14 @@ class World:
                 node=process.name,
                 errno=error.errno,
             ) from None
-        self._connecting.append(process)
-        self._accept_connections()
+        self._acceptor.pending.append(process)
+        self._acceptor.accept_all()
         return process
 
     def fork(self, parent: Process) -> Process:
         """Register a child that `parent` is about to start."""
         child = self._create(parent.host, parent.number, parent.name)
-        self._connecting.append(child)
+        self._acceptor.pending.append(child)
         return child
 
     def kill(self, process: Process) -> None:
@@ -240,44 +239,6 @@ class World:
         self.processes[process.number] = process
         return process
 
-    def _accept_connections(self) -> None:
-        """Wait until all new processes have connected, and schedule their first turns."""
-        deadline = time.monotonic() + PATIENCE
-        while waiting := [process for process in self._connecting if not process.is_in]:
-            if accepted := self._workspace.accept():
-                number, connection = accepted
-                self.processes[number].come_in(connection)
-                continue
-            timed_out = time.monotonic() > deadline
-            for process in waiting:
-                if process.has_ended or timed_out:
-                    self._connecting.remove(process)
-                    self.remove(process)
-                    # Only a parent can handle a child that exits without having run Python.
-                    if timed_out or not (process.parent or process.has_been_in):
-                        raise _not_python_error(process, timed_out=timed_out)
-        for process in self._connecting:
-            self.at(self.now, self._send_settings, process)
-        self._connecting.clear()
-
-    def _send_settings(self, process: Process) -> None:
-        host = process.host
-        settings = {
-            "host": host.name,
-            "folder": host.folder,
-            "is_kept": host.disk is not None,
-            "watched": host.watched,
-            "address": host.address,
-            "names": {name: other.address for name, other in self.hosts.items()},
-            "wall": host.wall,
-            "fsync": self._fsync,
-            "seed": f"{self.seed}/{process.number}",
-            "parent": process.parent,
-            "is_scheduled": process.name != CONTROLLER,
-            "is_held": self.schedule.holds,
-        }
-        self.give(process, [settings])  # type: ignore[list-item]
-
     # Turns
 
     def give(self, process: Process, items: Sequence[Item]) -> None:
@@ -292,8 +253,8 @@ class World:
             self._trace.update(marshal.dumps((self.now, process.number, [*items]), 2))
         process.say(process.host.shown(self.now), items)
         self._serve(process)
-        if self._connecting:
-            self._accept_connections()
+        if self._acceptor.pending:
+            self._acceptor.accept_all()
 
     def debug(self, process: Process) -> None:
         """Open a debugger in a process, on this terminal. That does not count as a turn."""
@@ -318,7 +279,7 @@ class World:
                 process.say(process.host.shown(self.now), [response])
             elif kind == "exec":
                 process.forget()
-                self._connecting.append(process)
+                self._acceptor.pending.append(process)
                 return
             elif kind == "wait":
                 process.is_debugged = False
@@ -342,19 +303,4 @@ class World:
             self.remove(process)
         else:
             self.network.forget(process)
-            self._connecting.append(process)
-
-
-def _not_python_error(process: Process, *, timed_out: bool) -> InfrastructureError:
-    if timed_out:
-        event = f"has not begun any Python in {PATIENCE:g} s"
-    elif process.code == seccomp.ENDED:
-        event = "opened a socket before any Python began"
-    else:
-        event = f"ended with code {process.code} before any Python began"
-    return InfrastructureError(
-        f"{process.name} {event}: {ONLY_PYTHON}",
-        code=ErrorCode.SIMULATION_UNSUPPORTED,
-        node=process.name,
-        log_tail=process.tail(),
-    )
+            self._acceptor.pending.append(process)

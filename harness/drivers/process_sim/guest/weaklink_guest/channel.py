@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from typing import Any, NoReturn, TypedDict
 
     class Settings(TypedDict, total=False):
-        """What the simulator sends a process in its first turn (see `World._send_settings`)."""
+        """What the simulator sends a process in its first turn (see guest_acceptor.py)."""
 
         host: str
         folder: str
