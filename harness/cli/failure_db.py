@@ -3,10 +3,8 @@ they forget."""
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -29,6 +27,7 @@ from weaklink.harness.store.run_directory import (
     ask_inside,
     decoded,
     delete,
+    exclusive_lock,
     write_json,
 )
 from weaklink.harness.store.run_result import RunResult
@@ -71,7 +70,7 @@ def saved(results: Path, plans: Sequence[Plan]) -> Iterator[Saved]:
         if failure.system in {plan.system.name for plan in plans}:
             for example in failure.examples:
                 plan = _plan_of(results / example.plan)
-                if plan and _is_asked_for(plan, plans):
+                if plan and is_asked_for(plan, plans):
                     yield Saved(name, plan, example.is_smallest)
 
 
@@ -85,7 +84,7 @@ def _plan_of(path: Path) -> Plan | None:
         return None
 
 
-def _is_asked_for(plan: Plan, plans: Sequence[Plan]) -> bool:
+def is_asked_for(plan: Plan, plans: Sequence[Plan]) -> bool:
     """Whether these plans promise what this one does: else it tells of another system, of one that
     is broken on purpose, or of what nobody expects now. `explore` mixes the options of systems."""
     alike = [other for other in plans if other.system.name == plan.system.name]
@@ -109,7 +108,7 @@ def remember(failed: Mapping[str, FailedRuns], results: Path, unseen: Collection
     say so where that cannot be. Those that are `unseen` were not shown by their examples."""
     try:
         results.mkdir(parents=True, exist_ok=True)
-        with _alone(results):
+        with exclusive_lock(results):
             known = _load(results / FAILURES)
             for name, one in failed.items():
                 known[name] = _now(one, known.get(name), results, is_unseen=name in unseen)
@@ -122,7 +121,7 @@ def remember(failed: Mapping[str, FailedRuns], results: Path, unseen: Collection
 def link(results: Path, name: str, address: str) -> None:
     """Remember where a failure is reported. Raises UserError."""
     try:
-        with _alone(results):
+        with exclusive_lock(results):
             known = _load(results / FAILURES)
             known.setdefault(name, Failure()).link = address
             write_json(results / FAILURES, known)
@@ -132,23 +131,13 @@ def link(results: Path, name: str, address: str) -> None:
         ) from None
 
 
-@contextmanager
-def _alone(folder: Path) -> Iterator[None]:
-    """Whoever else wants to write there waits."""
-    opened = os.open(folder, os.O_RDONLY)
-    try:
-        fcntl.flock(opened, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(opened)
-
-
 def _now(one: FailedRuns, known: Failure | None, results: Path, *, is_unseen: bool) -> Failure:
     """What is known of a failure now."""
     first, last, new = one.runs[0], one.runs[-1], len(one.runs) - one.counted
     now = Failure(first.started, last.started, new, one.plan.system.name)
     if known:
         now.first, now.count, now.link = known.first or now.first, known.count + new, known.link
+        now.former_signatures = known.former_signatures
     kept = [old for old in known.examples if (results / old.plan).is_file()] if known else []
     now.examples = _examples(one, kept, results, is_unseen=is_unseen)
     return now
@@ -180,7 +169,7 @@ def _examples(
 def _has_one(one: FailedRuns, kept: Sequence[Example], results: Path) -> bool:
     """Whether an example would be tried where these runs failed."""
     plans = (_plan_of(results / old.plan) for old in kept)
-    return any(plan and _is_asked_for(plan, [one.plan]) for plan in plans)
+    return any(plan and is_asked_for(plan, [one.plan]) for plan in plans)
 
 
 def told(summary: Morning, failed: Mapping[str, FailedRuns], tried: Collection[str]) -> list[str]:
@@ -214,7 +203,7 @@ def forget(results: Path, now: datetime) -> None:
         old = {path: one for path, one in tallies.items() if now - one.ended > FRESH}
         if not old:
             return
-        with _alone(results):
+        with exclusive_lock(results):
             known = _load(results / FAILURES)
             for name, failure in [*known.items()]:
                 if now - (campaign_stats.moment(failure.last) or now) > FORGOTTEN:

@@ -136,13 +136,13 @@ def issue(cause: Cause, links: Links) -> Issue:
     files = " Its artifact has the files that are named below." if links.run else ""
     before = _link(cause, " It was [reported before]({}).")
     head = f"{found} found this.{files} {as_text(cause.story)}{before}"
-    body = "\n\n".join([mark(cause), head, *_picture(cause, links), told])
+    body = "\n\n".join([mark(cause.name), head, *_picture(cause, links), told])
     return Issue(cause.headline[:TITLE], body[:BODY])
 
 
-def mark(cause: Cause) -> str:
-    """What an issue is recognized by, whoever has filed it. GitHub does not show it."""
-    return f"<!-- weaklink {hashlib.sha256(cause.name.encode()).hexdigest()[:16]} -->"
+def mark(signature: str) -> str:
+    """Return the hidden comment that identifies the issue for a failure signature."""
+    return f"<!-- weaklink {hashlib.sha256(signature.encode()).hexdigest()[:16]} -->"
 
 
 def marks_in(body: str) -> list[str]:

@@ -116,6 +116,13 @@ class Tally(Struct, omit_defaults=True):
             seen = Seen(1, settings, began, began, run.exit, run.headline, run.command, folder)
             self.seen[failure] = _both(self.seen[failure], seen) if failure in self.seen else seen
 
+    def rename_signature(self, old: str, new: str) -> None:
+        """Move the counts of one signature to another."""
+        if seen := self.seen.pop(old, None):
+            self.seen[new] = _both(self.seen[new], seen) if new in self.seen else seen
+        if exits := self.retried.pop(old, None):
+            self.retried.setdefault(new, []).extend(exits)
+
 
 def setting(run: RunResult | Kept) -> str:
     """What a run put to the test: its plan, its driver, and what its command changed in the plan.
@@ -130,13 +137,17 @@ def is_again(command: str) -> bool:
     return bool(_OF_A_RUN.search(command))
 
 
+def run_directories(results: Path) -> list[Path]:
+    """Return the directories results/<plan>/<start time>/, excluding symbolic links."""
+    return [folder for plan in _folders(results) for folder in _folders(plan)]
+
+
 def kept(results: Path) -> list[Kept]:
     """The runs in results/<plan>/<start time>/, oldest first. Links are left out."""
     runs = [
         run
-        for plan in _folders(results)
-        for folder in _folders(plan)
-        if (run := _kept(folder, f"{plan.name}/{folder.name}"))
+        for folder in run_directories(results)
+        if (run := _kept(folder, f"{folder.parent.name}/{folder.name}"))
     ]
     return sorted(runs, key=lambda run: (run.began, run.folder))
 

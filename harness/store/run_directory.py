@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -23,6 +24,7 @@ from weaklink.harness.history.history import History, dump_jsonl, encode, load_j
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import UNREADABLE, Op
 from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import AsWritten
 from weaklink.harness.store.ownership import (
@@ -40,6 +42,9 @@ PLAN = "plan.yaml"
 SHRUNK = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
 BRIEF = "brief.md"  # of a failure; also .json and .html
 CHOICES = "choices.json"  # of a simulated world's schedule
+
+# The first key of results.json. Files without it have signatures that were derived from messages.
+SIGNATURE_VERSION_KEY, SIGNATURE_VERSION = "signature_version", 2
 
 # Bytes of a run's file that are read at most: decoded, they may take twenty times as much memory.
 LARGEST = {RESULTS: 1 << 26, HISTORY: 1 << 31}
@@ -219,7 +224,7 @@ def document(outcome: RunResult) -> dict[str, Any]:
     """results.json: the outcome without what is only known while it runs."""
     plain: dict[str, Any] = msgspec.to_builtins(outcome, enc_hook=_plainly, str_keys=True)
     del plain["folder"], plain["situations"]
-    return plain
+    return {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **plain}
 
 
 def load_run(folder: Path) -> StoredRun:
@@ -295,6 +300,9 @@ def load_results(folder: Path) -> dict[str, Any]:
         raise UserError(
             f"{path}: not a run's results: {error}", code=ErrorCode.RESULTS_UNREADABLE
         ) from None
+    if SIGNATURE_VERSION_KEY not in results and "results" in results:
+        checks = results["results"].items()
+        results["results"] = {RENAMED_CHECKERS.get(name, name): one for name, one in checks}
     return results
 
 
@@ -381,6 +389,17 @@ def ask_inside(folder: Path, *paths: Path) -> None:
                 f"{path}: neither a file nor a folder: nothing is written there",
                 code=ErrorCode.RESULTS_UNWRITABLE,
             )
+
+
+@contextmanager
+def exclusive_lock(directory: Path) -> Iterator[None]:
+    """Hold an advisory lock on a directory, waiting for other processes to release it."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def point(link: Path, target: str) -> None:

@@ -44,7 +44,8 @@ class Example(Struct):
 class Failure(Struct):
     """What failures.json knows of a failure: when campaigns first and last saw it, how often, its
     system, a `link` that somebody may add, such as to an issue, and `examples`, the smaller
-    first: bugs may look alike, so that of one that was mended is kept beside that of the next."""
+    first: bugs may look alike, so that of one that was mended is kept beside that of the next.
+    `former_signatures` are the signatures that earlier releases gave this failure."""
 
     first: str = ""
     last: str = ""
@@ -52,6 +53,7 @@ class Failure(Struct):
     system: str = ""
     link: str = ""
     examples: list[Example] = []
+    former_signatures: list[str] = []
 
 
 class Night(Struct, frozen=True):
@@ -98,6 +100,7 @@ class Cause(Struct, frozen=True):
     report: Path | None
     brief: Path | None
     link: str
+    former_signatures: tuple[str, ...] = ()
 
 
 class Morning(Struct, frozen=True):
@@ -207,6 +210,7 @@ def _cause(
         report=_file(folder, "report.html"),
         brief=_file(folder, BRIEF),
         link=known.link,
+        former_signatures=tuple(known.former_signatures),
     )
 
 

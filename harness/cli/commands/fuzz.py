@@ -25,6 +25,7 @@ from weaklink.harness.cli.commands.run import finish
 from weaklink.harness.cli.commands.shrink import Smaller, smaller
 from weaklink.harness.cli.execution import Hands, attempt, outcome_of
 from weaklink.harness.cli.failure_db import FailedRuns, Saved
+from weaklink.harness.cli.legacy_results import convert_signatures
 from weaklink.harness.cli.progress import LINE_EVERY
 from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Result
@@ -100,6 +101,7 @@ def chaos(
     counted, and leave no folder.
     """
     plans = plan_loader.load_all(names, flags, to_run=True)
+    convert_signatures(flags.results, partial(failure_db.is_asked_for, plans=plans))
     first = _first_seed(flags)
     campaign = _Campaign(
         flags, Retention.FAILURES_AND_UNKNOWNS, budget, several(len(plans), "plan"), first
@@ -120,6 +122,7 @@ def explore(
     draw them from. A run of which nobody knows whether it went wrong is counted, and does not
     fail, unless nobody knows of any."""
     plans = _promising(names, flags)
+    convert_signatures(flags.results, partial(failure_db.is_asked_for, plans=plans))
     for kind, why in dict.fromkeys(item for plan in plans for item in unpromised(plan).items()):
         say_progress(f"no {kind} faults are drawn: {why}")
     if names_drawn := dict.fromkeys(name for plan in plans for name in drawn_settings(plan)):

@@ -169,7 +169,8 @@ def _file(
     marked = {mark: address for address, body in open_ones for mark in text.marks_in(body)}
     left = MOST_ISSUES
     for cause in due:
-        if address := marked.get(text.mark(cause)):
+        marks = map(text.mark, (cause.name, *cause.former_signatures))
+        if address := next(filter(None, map(marked.get, marks)), None):
             yield cause.name, address
         elif left and cause.link not in dict(open_ones):
             left -= 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from threading import Thread
@@ -18,6 +19,7 @@ from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIs
 from weaklink.harness.base.exit_codes import worst_across
 from weaklink.harness.base.options import OptionCode, options_type
 from weaklink.harness.cli.commands import run
+from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Named, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
@@ -76,6 +78,7 @@ def carry_out(flags: Flags, *, json: bool) -> int:
     plan = plan_of(flags)
     # What draws takes long to import: meanwhile the nodes start.
     Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()
+    convert_signatures(flags.results, partial(has_same_components, others=[plan]))
     outcomes = []
     try:
         for seed in range(flags.seed, flags.seed + flags.test_count):

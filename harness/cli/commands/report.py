@@ -2,39 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
 
-from msgspec import Struct, convert
-
-from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, worst_within
-from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import worst_within
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.commands.run import plain, write_index
 from weaklink.harness.cli.terminal import say, say_json
-from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import describe_system, guess_driver_kind, system_name
+from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import replay_command
-from weaklink.harness.runner.run import check_all, of_a_part
-from weaklink.harness.store.run_directory import StoredRun, ask_inside, load_run
-from weaklink.harness.store.run_result import Judged, headline, judge_results
-
-
-class Again(Struct, frozen=True):
-    """A kept run with its checks made again; `notes` say what could not be."""
-
-    run: StoredRun
-    results: Mapping[str, Result]
-    judged: Mapping[str, Judged]
-    notes: tuple[str, ...] = ()
+from weaklink.harness.store.run_directory import StoredRun, ask_inside
+from weaklink.harness.store.run_result import headline
 
 
 def redraw(name: str) -> int:
@@ -44,10 +28,10 @@ def redraw(name: str) -> int:
 
     folder = plan_loader.run_folder(name)
     _ask_to_write(folder)
-    again = judge_again(folder, None)
+    again = recheck_run(folder)
     stored = again.run.results
     plan = again.run.plan
-    error, told = _saved_error_and_notes(again.run)
+    error, told = saved_error_and_notes(again.run)
     notes = report.draw(
         folder,
         plan,
@@ -69,18 +53,6 @@ def redraw(name: str) -> int:
     return 0
 
 
-def _saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
-    """Read a run's error and notes. Earlier versions saved both as strings in `notes`."""
-    notes = [
-        RunNote(NoteCode.UNCLASSIFIED, note) if isinstance(note, str) else convert(note, RunNote)
-        for note in run.results.get("notes", ())
-    ]
-    error = convert(run.results.get("error"), ErrorInfo | None)
-    if error is None and notes and run.results.get("exit") == EXIT_BROKEN:
-        error = ErrorInfo(ErrorCode.UNCLASSIFIED, notes.pop(0).message)
-    return error, notes
-
-
 def _ask_to_write(folder: Path) -> None:
     """Raise UserError where the report's page cannot be written, or a picture would be written
     outside the folder."""
@@ -100,7 +72,7 @@ def _ask_to_write(folder: Path) -> None:
 def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
     """Judge a kept run by its own plan, print each check's verdict, and return the exit code."""
     folder = plan_loader.run_folder(name)
-    again = judge_again(folder, time_limit)
+    again = recheck_run(folder, time_limit)
     if not again.judged:
         raise UserError(f"{folder}: {'; '.join(again.notes)}; judge it with --model")
     code = worst_within([judgement.exit for judgement in again.judged.values()])
@@ -115,63 +87,6 @@ def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
     for note in again.notes:
         say(f"  note: {note}")
     return code
-
-
-def judge_again(folder: Path, time_limit: Nanos | None) -> Again:
-    """The run's checks made again from what it kept. What only the run itself could see (the
-    invariants) is taken from its results.json.
-
-    A run whose system or checkers are gone has no checks, and a note that says so.
-    """
-    from weaklink.checker.run import node_reports as said
-    from weaklink.harness.runner import build
-
-    run = load_run(folder)
-    ended = _ended(run)
-    try:
-        checkers = build.checkers_again(run.plan, run.history)
-    except PlanError as error:
-        gone = f"its checks cannot be made again: {error.issues[0]}"
-        return Again(run, {}, {}, (*ended, gone))
-    before = run.results.get("results", {})
-    verdicts = {name: one["verdict"] for name, one in before.items()}
-    is_broken = verdicts.get("invariants") == Verdict.INVALID  # which ended the run
-    if run.results.get("stopped") or is_broken or verdicts.get("node-crashes") == Verdict.UNKNOWN:
-        checkers = of_a_part(checkers)
-    checkers = {  # older runs do not mark epochs that are no terms
-        name: checker
-        for name, checker in said.beside(checkers, run.history).items()
-        if name in checkers or name in before or not before
-    }
-    results = check_all(checkers, run.history, time_limit)
-    for name, stored in before.items():
-        if name not in results and stored.get("verdict") in (
-            Verdict.VALID,
-            Verdict.INVALID,
-            Verdict.UNKNOWN,
-        ):
-            results[name] = Result(
-                stored["verdict"],
-                stored.get("cause"),
-                stored.get("data") or {},
-                headline=str(stored.get("headline") or ""),
-                findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
-            )
-    if "convergence" not in results and not run.history.dumps:
-        ended += ("convergence is not judged: nothing is kept of what the nodes held",)
-    return Again(run, results, judge_results(results, run.plan), ended)
-
-
-def _ended(run: StoredRun) -> tuple[str, ...]:
-    """Notes on a run that did not end as planned: its verdicts are of a part."""
-    if not run.results:
-        until = show(run.history.end)
-        return (f"this run has not ended: what it recorded until {until} is judged",)
-    if run.results.get("exit") == EXIT_BROKEN:
-        error, _ = _saved_error_and_notes(run)
-        first_line = error.message.splitlines()[:1] if error else []
-        return (": ".join(["this run broke off", *first_line]),)
-    return ()
 
 
 def _driver_of(run: StoredRun) -> DriverKind:

@@ -16,6 +16,7 @@ from weaklink.harness.base.errors import UserError, nearest
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WRONG, worst_across, worst_within
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
+from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
 from weaklink.harness.cli.progress import counted, progress
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -50,6 +51,7 @@ def run(
     plans = plan_loader.load_all(names, flags, to_run=True)
     if report is not None:
         junit.write(report, [])  # what cannot be written is said now, not when all is over
+    convert_signatures(flags.results, partial(has_same_components, others=plans))
     work = [
         replace(plan, seed=plan.seed + n) if n else plan
         for plan in plans
@@ -158,6 +160,7 @@ def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> i
     if node:
         plan = replace(plan, debug=_to_debug(plan, node, at))
     flags = Flags(results=results or plan_loader.results_of(folder))
+    convert_signatures(flags.results, partial(has_same_components, others=[plan]))
     command = replay_command(folder, plan)
     outcome = one(plan, flags, json=False, command=command)
     finish([outcome], flags.results, None)

@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
 
-from msgspec import Struct, convert
+from msgspec import Struct
 from msgspec.json import decode
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_WRONG
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import attempt, outcome_of
+from weaklink.harness.cli.legacy_results import results_with_findings
 from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -118,7 +119,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     begun, seconds = time.monotonic(), limit / SECOND
     stored = load_run(folder)
     plan = build.load_plan(folder / "plan.yaml", to_run=True, is_saved=True)
-    looked, wrong = _shown(folder, plan, stored.results.get("results", {}))
+    looked, wrong = _shown(folder, plan, results_with_findings(folder, plan))
     took = stored.results.get("duration_s", 0.0)
     if not plan.driver.deterministic:  # some time is for the runs of the smallest plan
         seconds -= min(seconds / 2, AGAIN * took)
@@ -200,11 +201,10 @@ def _failed(
     return failed(plan, history, result, stopped)
 
 
-def _shown(folder: Path, plan: Plan, results: Mapping[str, Any]) -> tuple[Plan, Signature]:
+def _shown(folder: Path, plan: Plan, judged: Mapping[str, Judged]) -> tuple[Plan, Signature]:
     """What a run showed that its plan does not expect, and the plan; where there is nothing else,
-    what it does expect, and the plan without that. `results` are those of results.json. Raises
-    UserError for a run that showed nothing."""
-    judged = convert(results, dict[str, Judged])
+    what it does expect, and the plan without that. Raises UserError for
+    a run that showed nothing."""
     invalid = {name: one for name, one in judged.items() if one.verdict == Verdict.INVALID}
     for looked in (plan, replace(plan, expect={})):
         if wrong := _wrongs(invalid, looked.expect):

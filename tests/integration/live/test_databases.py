@@ -17,7 +17,6 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.notes import NoteCode
-from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import (
     Answered,
@@ -40,6 +39,7 @@ from weaklink.harness.history.op import fail, info, invoke, ok, seen
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems.external.database_options import NatsOptions
@@ -136,7 +136,7 @@ def test_database_whose_port_others_take_as_it_starts_again_is_not_blamed(
     assert nodes.cause.startswith(
         f"port {ports[0]} was taken by user {os.getuid()} while n1 was down: node n1 ended"
     )
-    again = judge_again(came.folder, None)
+    again = recheck_run(came.folder)
     assert {name: one.verdict for name, one in again.judged.items()} == {
         name: one.verdict for name, one in came.results.items()
     }

@@ -13,8 +13,8 @@ import pytest
 import weaklink
 from tests.support.paths import ROOT
 from weaklink.harness.analysis.fault_intervals import intervals
-from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult
@@ -49,7 +49,7 @@ def assert_is_broken(run: RunResult) -> None:
     """Both the log and the assertion are of n2's first restart, and are judged alike later."""
     assert run.folder
     kill = intervals(load_run(run.folder).history)[0]
-    again = judge_again(run.folder, None).judged
+    again = recheck_run(run.folder).judged
     for name in ("logs", "assertions"):
         [quote] = run.results[name].quotes
         assert quote.node == "n2" and quote.time > kill.start

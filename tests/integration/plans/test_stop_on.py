@@ -10,9 +10,9 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.notes import NoteCode
-from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
@@ -44,7 +44,7 @@ def test_a_run_ends_at_its_first_violation_healed_and_the_same_each_time(tmp_pat
     assert not any(history.partner[i] < 0 for i in history.invoked)
     again = stopped(tmp_path / "b")
     assert (again / "history.jsonl").read_bytes() == (folder / "history.jsonl").read_bytes()
-    assert judge_again(folder, None).judged.keys() == load_run(folder).results["results"].keys()
+    assert recheck_run(folder).judged.keys() == load_run(folder).results["results"].keys()
 
 
 @pytest.mark.live

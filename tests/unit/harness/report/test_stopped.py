@@ -66,6 +66,8 @@ def test_faults_that_did_not_happen_are_said_as_before_where_nothing_was_stopped
 
 def test_terminal_quotes_a_promise_that_is_broken() -> None:
     said = verdicts(
-        "api", {"each order is charged": Judged(Verdict.INVALID, Verdict.VALID)}, EXIT_WRONG
+        "api",
+        {"each order is charged": Judged(Verdict.INVALID, Verdict.VALID, is_property=True)},
+        EXIT_WRONG,
     )
     assert said == 'api: "each order is charged" is broken, NOT as the plan expects'

@@ -10,7 +10,6 @@ import pytest
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.plugins import own
-from weaklink.harness.cli.commands.report import judge_again
 from weaklink.harness.cli.summary import reasons
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import NodeAddress
@@ -20,6 +19,7 @@ from weaklink.harness.history.assertions import Assertion, assertion_in
 from weaklink.harness.plan.schema import Logs, dump_plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.log_monitor import SMALL, Listener, logged
+from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems import DATABASES
@@ -161,7 +161,7 @@ def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
         plan,
         RunOptions(results=tmp_path, started=started, retention=Retention.FAILURES_AND_UNKNOWNS),
     )
-    assert run.folder and judge_again(run.folder, None).judged["logs"] == run.results["logs"]
+    assert run.folder and recheck_run(run.folder).judged["logs"] == run.results["logs"]
     for shown in ("\n".join(reasons(run.results)), (run.folder / "brief.md").read_text()):
         assert "role role=leader epoch=1" in shown and "start records=0" in shown
     assert "role role=leader epoch=1" in (run.folder / "report.html").read_text()
