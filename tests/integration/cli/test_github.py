@@ -186,6 +186,15 @@ def test_an_issue_that_was_filed_by_hand_is_recognized_among_many(github: GitHub
     assert ours["html_url"] in told("--issues") and len(github.issues) == 151
 
 
+def test_issue_filed_under_a_former_signature_is_recognized(github: GitHub) -> None:
+    night(0, {STALE: 1})
+    (RESULTS / "failures.json").write_text(
+        json.dumps({STALE: {"first": "", "former_signatures": ["old"]}})
+    )
+    existing = github.file("filed by an earlier release", report.mark("old"))
+    assert existing["html_url"] in told("--issues") and len(github.issues) == 1
+
+
 def test_a_night_files_few_issues_and_none_without_a_verdict(github: GitHub) -> None:
     run(RESULTS, NOW - 2, "kv: broke off", "b", exit=255)
     night(0, {f"kv: bug {letter}": 1 for letter in "abcdefg"})

@@ -1,0 +1,167 @@
+"""Tests with a results directory that commit 14927e07 wrote, trimmed to its essential files."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.paths import DATA
+from weaklink.harness import report
+from weaklink.harness.cli import legacy_results
+from weaklink.harness.cli.execution import attempt
+from weaklink.harness.cli.legacy_results import convert_signatures, results_with_findings
+from weaklink.harness.cli.main import main
+from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.store.campaign_stats import Tally
+from weaklink.harness.store.run_directory import decoded
+from weaklink.harness.store.run_result import failure_signatures
+from weaklink.harness.store.triage import FAILURES, STILL, Failure, morning
+
+RESULTS = Path("results")
+OLD_STALE_READ = "toy: linearizable: read returned #, after another operation"
+OLD_INVARIANT = "craq with two-configs-one-epoch: invariants: two layouts have version #"
+OLD_ERROR = "python3: broke off: there is no missing.py in #, where weaklink runs"
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shutil.copytree(DATA / "project_of_14927e07", tmp_path, dirs_exist_ok=True)
+    monkeypatch.chdir(tmp_path)
+
+
+def saved_run(name: str) -> Path:
+    return min((RESULTS / name).glob("2*"))
+
+
+def saved_plan(name: str) -> Plan:
+    return load_plan(saved_run(name) / "plan.yaml", is_saved=True)
+
+
+def known_failures() -> dict[str, Failure]:
+    return decoded(RESULTS / FAILURES, dict[str, Failure])
+
+
+def contents() -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in RESULTS.rglob("*.json")}
+
+
+@pytest.mark.parametrize(
+    ("name", "seed", "needs_replay"),
+    [
+        pytest.param("toy", 2, False, id="violation"),
+        pytest.param("early", 7, False, id="unknown-verdict"),
+        pytest.param("layouts", 0, True, id="invariant"),
+        pytest.param("nostart", 7, True, id="error", marks=pytest.mark.live),
+        pytest.param("orders", 7, False, id="property", marks=pytest.mark.live),
+        pytest.param("crash", 7, False, id="node-crash", marks=pytest.mark.live),
+    ],
+)
+def test_known_failure_is_not_new_when_it_recurs(
+    name: str, seed: int, needs_replay: bool, tmp_path: Path
+) -> None:
+    convert_signatures(RESULTS, lambda plan: needs_replay and plan.name == name)
+    options = RunOptions(results=tmp_path / "scratch", retention=Retention.NONE)
+    outcome = attempt(replace(saved_plan(name), seed=seed), options)
+    next_day = morning(RESULTS).nights[-1].ended + timedelta(days=1)
+    next_night = Tally(next_day, next_day)
+    next_night.count(outcome, next_day, "", outcome.failure)
+
+    causes = morning(RESULTS, unsaved=next_night).causes
+
+    (recurred,) = (cause for cause in causes if cause.name == outcome.failure)
+    assert (recurred.state, recurred.runs, len(causes)) == (STILL, 2, 6)
+
+
+def test_conversion_keeps_the_record_of_a_failure() -> None:
+    before = known_failures()[OLD_STALE_READ]
+    assert before.link and before.examples
+    convert_signatures(RESULTS, lambda plan: False)
+    after = known_failures()[
+        'toy: linearizable: real-time-conflict(operation="read", outcome="ok")'
+    ]
+    assert after == replace(before, former_signatures=[OLD_STALE_READ])
+
+
+def test_untrusted_plan_is_not_replayed_but_can_be_converted_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with monkeypatch.context() as patched:
+        patched.setattr(legacy_results, "_replay", pytest.fail)
+        convert_signatures(RESULTS, lambda plan: False)
+    assert {OLD_INVARIANT, OLD_ERROR} <= known_failures().keys()
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
+    assert OLD_INVARIANT not in known_failures()
+
+
+def test_failure_that_no_longer_reproduces_keeps_its_signature() -> None:
+    plan = saved_run("layouts") / "plan.yaml"
+    plan.write_text(plan.read_text().replace("  bug: two-configs-one-epoch\n", ""))
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
+    assert OLD_INVARIANT in known_failures()
+
+    converted = contents()
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and pytest.fail("replayed"))
+    assert contents() == converted
+
+
+@pytest.mark.usefixtures("here")
+@pytest.mark.parametrize("command", [["run"], ["chaos", "--budget", "0s", "--seed", "0"]])
+def test_commands_that_run_plans_convert_first(
+    command: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.cli.failure_db.forget", lambda *_: None)  # By age.
+    Path("layouts.yaml").write_text(dump_plan(saved_plan("layouts")))
+    assert main([*command, "layouts.yaml"]) == 1
+    signatures = {run.failure for run in morning(RESULTS).runs if run.plan == "layouts"}
+    assert len(signatures) == 1 and signatures <= known_failures().keys()
+    assert OLD_ERROR in known_failures()  # Another program's plan is not run.
+
+
+@pytest.mark.parametrize(
+    ("name", "check", "exit_code"),
+    [
+        ("toy", "linearizable", 1),
+        ("early", "faults-applied", 2),
+        ("layouts", "invariants", 1),
+        ("orders", "every accepted order is stored", 1),
+        ("crash", "node-crashes", 1),
+    ],
+)
+def test_old_run_can_be_checked_again(
+    name: str, check: str, exit_code: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["check", str(saved_run(name)), "--json"]) == exit_code
+    results = json.loads(capsys.readouterr().out)["results"]
+    assert results[check]["verdict"] == ("invalid" if exit_code == 1 else "unknown")
+    assert not {"faults", "nodes"} & results.keys()
+
+
+@pytest.mark.parametrize("name", ["crash", "nostart"])
+def test_report_and_index_of_an_old_run_can_be_written(name: str) -> None:
+    assert main(["report", str(saved_run(name))]) == 0
+    assert (saved_run(name) / "report.html").is_file()
+    assert report.index(RESULTS).read_text().count("<article ") == len(known_failures())
+
+
+@pytest.mark.usefixtures("here")
+def test_replay_of_an_old_run_gives_the_same_history() -> None:
+    old = saved_run("toy")
+    assert main(["replay", str(old)]) == 1
+    replayed = RESULTS / "latest"
+    assert replayed.resolve() != old.resolve()
+    assert (replayed / "history.jsonl").read_bytes() == (old / "history.jsonl").read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("name", "code"), [("toy", "real-time-conflict"), ("layouts", "craq-layout-conflict")]
+)
+def test_shrinker_gets_the_findings_of_an_old_run(name: str, code: str) -> None:
+    results = results_with_findings(saved_run(name), saved_plan(name))
+    assert failure_signatures(results)[0].code == code

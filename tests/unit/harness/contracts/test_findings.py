@@ -1,0 +1,54 @@
+"""Tests that the built-in checkers give documented codes."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+from tests.support.paths import ROOT
+from weaklink.harness.contracts.findings import Code
+
+SOURCES = {
+    path.relative_to(ROOT): path.read_text()
+    for package in ("checker", "harness", "nemesis", "systems", "workloads")
+    for path in sorted((ROOT / package).rglob("*.py"))
+}
+
+
+def results_without_findings(source: str) -> list[int]:
+    """Return the lines that create a Result which may not be valid, but has no findings."""
+    return [
+        node.lineno
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Result"
+        if [ast.unparse(argument) for argument in node.args[:1]] != ["Verdict.VALID"]
+        if not any(keyword.arg == "findings" for keyword in node.keywords)
+    ]
+
+
+def test_built_in_results_that_are_not_valid_have_findings() -> None:
+    assert results_without_findings('Result(Verdict.UNKNOWN, "why")\nResult(verdict)') == [1, 2]
+    offenders = {
+        path: lines
+        for path, source in SOURCES.items()
+        if re.search(r"\bResult\(", source) and (lines := results_without_findings(source))
+    }
+    assert offenders == {}
+
+
+def test_reference_lists_each_code_with_its_identifying_fields() -> None:
+    page = (ROOT / "docs/reference/codes.md").read_text()
+    section = page.partition("\n## Verdict codes\n")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| `([a-z-]+)` \|([^|]*)\| \S", section, re.MULTILINE)
+    documented = [(code, tuple(re.findall(r"`(\w+)`", fields))) for code, fields in rows]
+    assert documented == [(code.value, code.identifying_fields) for code in Code]
+
+
+def test_every_code_is_used() -> None:
+    used = {name for source in SOURCES.values() for name in re.findall(r"\bCode\.(\w+)", source)}
+    assert set(Code.__members__) - used == set()
+
+
+def test_finding_separates_identifying_fields_from_details() -> None:
+    finding = Code.TRANSACTION_ANOMALY.finding("text", anomaly="G1a", pattern=None, index=0)
+    assert (finding.identity, finding.details) == ({"anomaly": "G1a"}, {"index": 0})
