@@ -63,7 +63,7 @@ def test_each_exercise_is_a_plan(words: str, monkeypatch: pytest.MonkeyPatch) ->
         ("nemesis", "partitoin", "did you mean 'partition'?"),
         ("concurrency", "n", "expected a number"),
         ("latency_dist", "gauss", "one of constant, exponential, uniform"),
-        ("availability", "2", "expected a share"),
+        ("availability", "2", "1 or less"),
         ("time_limit", "soon", "not a duration"),
     ],
 )
@@ -91,7 +91,7 @@ def test_command_again_has_what_was_typed() -> None:
         ({"nemesis": (Named("bump-clock"),)}, "bump-clock is not for 'node'"),
         ({"nemesis": (Named("packet", {"duplicate": 0.5}),)}, "must not come twice"),
         ({"nemesis": (Named("kill", {"targets": ["n5"]}),)}, "there is no node 'n5'"),
-        ({"workload": Named("echo", {"keys": 3})}, "unknown option 'keys'"),
+        ({"workload": Named("echo", {"keys": 3})}, "workload.keys"),
         ({"workload": Named("cas-register")}, "unknown workload 'cas-register'"),
     ],
 )
