@@ -17,7 +17,7 @@ from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import Op
 
 Message = Any  # a msgspec Struct of the system's tagged union `System.message`; never mutated
-Record = Any  # a msgspec Struct of the system's tagged union `System.record`; never mutated
+Record = Any  # a msgspec Struct of the union `StateMachineSystem.record`; never mutated
 
 
 class Send(Struct, frozen=True, gc=False):

@@ -139,12 +139,11 @@ class Etcd(ExternalSystem):
         self.node_settings = replace(self.node_settings, requirements=(server,))
 
     def url(self, node: NodeAddress) -> str:
-        """That of its gateway for JSON."""
+        """Return the URL of the JSON gateway."""
         return f"http://{node.at('client')}"
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start etcd: with one command each time, since a node that has data goes on from
-        it."""
+        """Return the same command for every start: a member with data ignores the cluster flags."""
         return LaunchSpec(
             (
                 *(self.binary, "--name", node.name, "--data-dir", f"{directory}/data"),
@@ -163,36 +162,38 @@ class Etcd(ExternalSystem):
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """A snapshot of what this member has applied, which may be behind the others."""
+        """Save a snapshot of what this member has applied, which may lag behind the others."""
         return "etcdctl", "--endpoints", f"http://{node.at('client')}", "snapshot", "save", file
 
     def restore(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """Each member makes its data of the snapshot, as one of a new cluster."""
+        """Create the member's data from the snapshot, as a member of a new cluster."""
         made = file, "--name", node.name, *_founding(node, addresses)
         return "sh", "-c", RESTORE, f"{directory}/data", *made
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Whether a linearizable read works: then the node knows a leader, and the leader a
-        majority."""
+        """Try a linearizable read, which needs a leader with a majority."""
         await _once(node, "kv/range", {"key": _code("ready")})
         return True
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """The role and term by the node's Raft. `maintenance/status` will not do: its term is that
-        of the last entry applied, so a new leader says the term of the one before it."""
+        """Return the role and term from the node's Raft status.
+
+        `maintenance/status` is not suitable: it has the term of the last applied entry, so a new
+        leader would report the previous term.
+        """
         async with Connection(node, limit=1.0) as http:
             raft = (await http.request("GET", "/debug/vars")).json()["raft.status"]
         return Role("leader" if raft["raftState"] == "StateLeader" else "follower", raft["term"])
 
     async def version(self, node: NodeAddress) -> str:
-        """The server's version, such as 3.4.23."""
+        """Return the server's version, such as 3.4.23."""
         async with Connection(node, limit=1.0) as http:
             return str((await http.request("GET", "/version")).json()["etcdserver"])
 
     async def dump(self, node: NodeAddress) -> Any:
-        """All keys and values at this node, without asking another."""
+        """Return all keys and values, read from this node's own state."""
         everything = {"key": _code("\0"), "range_end": _code("\0"), "serializable": True}
         answer = await _once(node, "kv/range", everything)
         kvs = answer.get("kvs", ())
@@ -207,7 +208,7 @@ class Etcd(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client with a connection of its own; there is no session to open."""
+        """Create a client with its own connection. There is no session to open."""
         return EtcdClient(self, node, addresses)
 
 

@@ -95,7 +95,7 @@ class Galera(sql.SqlDatabase):
         self._begun: set[NodeId] = set()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a node; the first time with its tables of users."""
+        """Start a server. The first start also creates the user and the initial cluster state."""
         members = ",".join(member.at("group") for member in addresses.values())
         settings = {
             "datadir": f"{directory}/data",
@@ -129,7 +129,7 @@ class Galera(sql.SqlDatabase):
         return LaunchSpec(("sh", "-c", START), files)
 
     def url(self, node: NodeAddress) -> str:
-        """That of the clients' database."""
+        """Return the URL of the clients' database."""
         return f"mysql://weaklink:{self._password}@{node.at('client')}/weaklink"
 
     def _first(self, name: NodeId) -> dict[str, str]:
@@ -148,7 +148,7 @@ class Galera(sql.SqlDatabase):
         }
 
     async def ready(self, node: NodeAddress) -> bool:
-        """A node that is in step with all others, and has the tables."""
+        """Check that the node is in sync with the whole cluster, and has the tables."""
         with closing(await self.connect(node)) as session:
             state = dict(await session.run("show status like 'wsrep%%'"))
             if state["wsrep_ready"] != "ON" or state["wsrep_cluster_size"] != str(len(self.nodes)):
@@ -166,7 +166,7 @@ class Galera(sql.SqlDatabase):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client of this node."""
+        """Create a client of one node."""
         return sql.SqlClient(node, WORDS, lambda: self.connect(addresses[node]))
 
     async def connect(self, place: NodeAddress) -> Session:

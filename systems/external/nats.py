@@ -66,11 +66,11 @@ class Nats(ExternalSystem):
         self._sync = options.sync_interval
 
     def url(self, node: NodeAddress) -> str:
-        """That of a server."""
+        """Return the client URL."""
         return f"nats://{node.at('client')}"
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a server: the same each time."""
+        """Start a server with a configuration file that lists all routes."""
         routes = ", ".join(f"nats://{place.at('cluster')}" for place in addresses.values())
         listen = f"listen: {node.at('cluster')}, routes: [{routes}]"
         # Servers before 2.10 do not know the word: to them it is always 2m.
@@ -84,8 +84,7 @@ class Nats(ExternalSystem):
         return LaunchSpec(("nats-server", "-c", "nats.conf"), {"nats.conf": "\n".join(lines)})
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Whether the stream is there, which the first that asks makes, and all its replicas
-        follow."""
+        """Create the stream if it is missing, and check that all its replicas are current."""
         from nats.js.errors import NotFoundError
 
         connection = await _connected(node)
@@ -110,7 +109,7 @@ class Nats(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client with a connection to this node."""
+        """Connect to one server."""
         timeout_s = self.client_settings.timeout / SECOND
         return NatsClient(addresses[node], await _connected(addresses[node]), timeout_s)
 

@@ -63,7 +63,7 @@ class Patroni(Postgres):
         self._dynamic = options.dynamic
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a node's Patroni, which starts its PostgreSQL."""
+        """Start Patroni, which starts PostgreSQL."""
         user = {"username": "postgres", "password": self._password}
         parameters = {"wal_log_hints": "on", "unix_socket_directories": "", **self._settings}
         configuration = {
@@ -100,7 +100,7 @@ class Patroni(Postgres):
         )
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """The role that the node itself reports, and its timeline."""
+        """Return the role that the server reports, with its timeline as the epoch."""
         with closing(await self.connect(node)) as session:
             lines = await session.run("select timeline_id from pg_control_checkpoint()")
             return Role("follower" if await follows(session) else "leader", lines[0][0])
@@ -114,7 +114,7 @@ class Patroni(Postgres):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client of the primary, or of the node that its operations name."""
+        """Create a client that looks for the primary, or one of `node` if it is pinned."""
         if pinned:
             return await super().open_client(
                 client_id, node, addresses, on_observation, pinned=True

@@ -107,7 +107,7 @@ class Postgres(sql.SqlDatabase):
             )
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a node; a standby first copies the primary."""
+        """Start a server. A standby first copies the primary."""
         primary = addresses[self.nodes[0]]
         settings = {
             "listen_addresses": node.address,
@@ -131,11 +131,11 @@ class Postgres(sql.SqlDatabase):
         )
 
     def url(self, node: NodeAddress) -> str:
-        """That of the database in which a new superuser finds himself."""
+        """Return the superuser's URL for the `postgres` database."""
         return f"postgresql://postgres:{self._password}@{node.at('client')}/postgres"
 
     async def ready(self, node: NodeAddress) -> bool:
-        """A primary whose standbys all stream from it, a standby that has the tables."""
+        """Check that all standbys stream from the primary, and that the node has the tables."""
         with closing(await self.connect(node)) as session:
             if not await follows(session):
                 streams = "select count(*) from pg_stat_replication where state = 'streaming'"
@@ -145,7 +145,7 @@ class Postgres(sql.SqlDatabase):
             return await self.has_tables(session)
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """Nobody fails over: n1 leads."""
+        """Report the first node as the leader, because there is no failover."""
         return Role("leader" if node.name == self.nodes[0] else "follower", 1)
 
     async def open_client(
@@ -157,7 +157,7 @@ class Postgres(sql.SqlDatabase):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client of the primary, or of the node that its operations name."""
+        """Create a client of the primary, or of `node` if it is pinned."""
         if pinned:
             return sql.SqlClient(node, WORDS, lambda: self.connect(addresses[node]))
         primary = addresses[self.nodes[0]]

@@ -200,37 +200,37 @@ class Program(ExternalSystem):
         }
         return super().implements(protocol) and bool(configured.get(protocol, True))
 
-    def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """The command with this node's words; the same each time. Raises InfrastructureError where
         the script that it starts is not here."""
-        if folder and self._missing:
+        if directory and self._missing:
             raise InfrastructureError(
                 f"there is no {self._missing} in {Path.cwd()}, where weaklink runs",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=self._missing,
             )
-        words = self._names.learn(me, places, folder)
-        self._places[me.name] = me
+        words = self._names.learn(node, addresses, directory)
+        self._places[node.name] = node
 
         def filled_in(texts: Mapping[str, str]) -> dict[str, str]:
             return {written(name, words): written(text, words) for name, text in texts.items()}
 
         command = tuple(arguments(self._command, words))
-        found = modules(command) if folder else {}  # a plan that is only read runs nothing
+        found = modules(command) if directory else {}  # a plan that is only read runs nothing
         environment = found | filled_in(self._environment)
         return LaunchSpec(command, filled_in(self._files), environment)
 
     def backup(
-        self, me: NodeAddress, places: NodeAddresses, folder: str, file: str
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
         """The plan's own command."""
-        return self._about_backup(self._options.backup, me, places, folder, file)
+        return self._about_backup(self._options.backup, node, addresses, directory, file)
 
     def restore(
-        self, me: NodeAddress, places: NodeAddresses, folder: str, file: str
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
         """The plan's own command."""
-        return self._about_backup(self._options.restore, me, places, folder, file)
+        return self._about_backup(self._options.restore, node, addresses, directory, file)
 
     def _about_backup(
         self,
@@ -243,23 +243,23 @@ class Program(ExternalSystem):
         words = {**self._names.learn(me, places, folder), "backup": file}
         return arguments(_located(command), words)
 
-    async def ready(self, me: NodeAddress) -> bool:
+    async def ready(self, node: NodeAddress) -> bool:
         """Whether it answers as the plan says, and is a member of the cluster. The last one to be
         up has what all need made."""
         options = self._options
         if self._healthcheck.get:
-            await self._get(me, self._healthcheck.get)
-        if me.name != self.node_settings.bootstrap_node and not await self._has_done(
-            "join", options.join, me
+            await self._get(node, self._healthcheck.get)
+        if node.name != self.node_settings.bootstrap_node and not await self._has_done(
+            "join", options.join, node
         ):
             return False
-        is_asked = self._sql and self._sql.node in ("", me.name)
+        is_asked = self._sql and self._sql.node in ("", node.name)
         if self._sql and is_asked and not options.post_start:  # which may be what makes its user
-            await self._sql.log_in(me)
-        self._members.add(me.name)
+            await self._sql.log_in(node)
+        self._members.add(node.name)
         if len(self._members) < len(self.nodes):
             return True
-        if not await self._has_done("post_start", options.post_start, me):
+        if not await self._has_done("post_start", options.post_start, node):
             return False
         setup = self._sql and partial(
             self._sql.prepare, self._places[self._sql.node or self.nodes[0]]
@@ -277,40 +277,40 @@ class Program(ExternalSystem):
         command = arguments(_located(deed), self._names.words[me.name])
         return await self._forming.done(f"{name} {me.name}", partial(run, command))
 
-    async def role(self, me: NodeAddress) -> Role | None:
+    async def role(self, node: NodeAddress) -> Role | None:
         """What the node says it is."""
         role = self._options.role
         if role is None:
             return None
-        words = self._names.words[me.name]
-        answer = await self._get(me, role.get)
+        words = self._names.words[node.name]
+        answer = await self._get(node, role.get)
         name = str(picked(answer, written(role.name, words)))
         epoch = picked(answer, written(role.epoch, words)) if role.epoch else 0
         names = {written(theirs, words): ours for theirs, ours in role.names.items()}
         other = name if names.keys() == role.names.keys() else "follower"
         return Role(names.get(name, other), int(epoch))
 
-    async def dump(self, me: NodeAddress) -> Any:
+    async def dump(self, node: NodeAddress) -> Any:
         """What the node says that it holds."""
-        return await self._get(me, self._options.dump.get) if self._options.dump else None
+        return await self._get(node, self._options.dump.get) if self._options.dump else None
 
     async def open_client(
         self,
-        me: str,
+        client_id: str,
         node: NodeId,
-        places: NodeAddresses,
-        seen: ObservationCallback,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
         *,
         pinned: bool,
     ) -> ExternalClient:
         """A client that asks as the plan says."""
-        self._reach = places
+        self._reach = addresses
         assert self._clients is not None
-        return await self._clients.open(places[node])
+        return await self._clients.open(addresses[node])
 
-    def url(self, place: NodeAddress) -> str:
+    def url(self, node: NodeAddress) -> str:
         """What other services know a node by."""
-        return written(self._options.url, words_at(place))
+        return written(self._options.url, words_at(node))
 
     @property
     def _headers(self) -> Mapping[str, str]:

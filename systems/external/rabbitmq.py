@@ -95,7 +95,7 @@ class RabbitMQ(ExternalSystem):
         warnings.filterwarnings("ignore", "coroutine 'Connection.close' was never awaited")
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a broker with its epmd."""
+        """Start a broker and its epmd."""
         are_apart = len({place.address for place in addresses.values()}) > 1
         epmd = (addresses[self.nodes[0]] if are_apart else node).ports[
             "epmd"
@@ -154,7 +154,7 @@ class RabbitMQ(ExternalSystem):
         return "\n".join([*lines, ""])
 
     def url(self, node: NodeAddress) -> str:
-        """That of a broker, with its user."""
+        """Return a URL that includes the credentials."""
         return f"amqp://{USER}:{self._password}@{node.at('client')}/"
 
     def _definitions(self) -> str:
@@ -176,7 +176,7 @@ class RabbitMQ(ExternalSystem):
         return json.encode(definitions).decode()
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Whether this broker is in one cluster with all others: it knows a queue of each."""
+        """Check that the broker is clustered with all others, by looking up a queue of each."""
         if node.name in self._up and len(self._up) < len(self.nodes):
             return False
         connection = await self.connected(node)
@@ -199,7 +199,7 @@ class RabbitMQ(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client of this broker."""
+        """Create a client of one broker."""
         return RabbitClient(self, addresses[node])
 
     async def connected(self, place: NodeAddress) -> Any:

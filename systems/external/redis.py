@@ -121,8 +121,10 @@ class Redis(ExternalSystem):
         self._password = secret()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a server, with its first configuration. Redis and Sentinel rewrite theirs as
-        things change, so a node that has one keeps it."""
+        """Start a server or a sentinel.
+
+        Both rewrite their configuration at run time, so an existing file is kept.
+        """
         self._places = addresses
         is_sentinel = node.name in self.managers
         lines = self._sentinel(node) if is_sentinel else self._server(node)
@@ -145,7 +147,7 @@ class Redis(ExternalSystem):
         )
 
     def url(self, node: NodeAddress) -> str:
-        """That of a server."""
+        """Return a URL that includes the password."""
         return f"redis://:{self._password}@{node.at('client')}/0"
 
     def _server(self, me: NodeAddress) -> list[str]:
@@ -172,7 +174,7 @@ class Redis(ExternalSystem):
         ]
 
     async def ready(self, node: NodeAddress) -> bool:
-        """A replica that is in step; a sentinel that knows all replicas and all sentinels."""
+        """Check that a replica is in sync, or that a sentinel knows all replicas and sentinels."""
         if node.name in self.managers:  # which ask who the replicas are every ten seconds
             await self._once(node, "SENTINEL", "DEBUG", "info-period", "500")
             fields = await self._once(node, "SENTINEL", "MASTER", GROUP)
@@ -183,8 +185,7 @@ class Redis(ExternalSystem):
         return bool(role[0] == "master" or role[3] == "connected")
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """The role that the server itself reports; the epoch is that of the sentinels' last
-        election, for the server it chose."""
+        """Return the role that the server reports. The epoch is from the sentinels' election."""
         if node.name in self.managers:
             return None
         if (await self._once(node, "ROLE"))[0] != "master":
@@ -200,7 +201,7 @@ class Redis(ExternalSystem):
         return Role("leader", 0)
 
     async def dump(self, node: NodeAddress) -> Any:
-        """All strings and sets of a server; a sentinel holds nothing."""
+        """Return all strings and sets of a server, or None for a sentinel."""
         if node.name in self.managers:
             return None
         values: dict[str, Any] = {}
@@ -223,7 +224,7 @@ class Redis(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client that asks the sentinels, that of its own number first; or one of one node."""
+        """Create a client that finds the primary through the sentinels, unless it is pinned."""
         if pinned or not self.managers:
             return RedisClient(self._password, [], {}, node, addresses[node])
         at = self.nodes.index(node) % len(self.managers)

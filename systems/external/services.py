@@ -256,30 +256,34 @@ class Services(ExternalSystem):
                 )
         return stages
 
-    def urls(self, places: NodeAddresses) -> dict[str, str]:
+    def urls(self, addresses: NodeAddresses) -> dict[str, str]:
         """The words of all services, whose nodes are at these places."""
         words: dict[str, str] = {}
         for name, nodes in self.services.items():
             part = self._parts[name]
-            there = {node: node_url(part, places[node]) for node in nodes if places[node].ports}
+            there = {
+                node: node_url(part, addresses[node]) for node in nodes if addresses[node].ports
+            }
             words |= _words(name, nodes, there)
         return words
 
-    def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
-        """How its service starts it, in which a program is told where the others are."""
-        part = self.service_of(me.name)
-        own = {node: places[node] for node in everyone(part) if node in places}
-        if isinstance(part, Program):
-            part.set_service_placeholders(self.urls(places))
-        launch = part.launch(me, own, folder)
-        self._folders[me.name] = folder, launch.environment
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        """Delegate to the node's service. A program also gets the other services' placeholders."""
+        service = self.service_of(node.name)
+        peers = {name: addresses[name] for name in everyone(service) if name in addresses}
+        if isinstance(service, Program):
+            service.set_service_placeholders(self.urls(addresses))
+        launch = service.launch(node, peers, directory)
+        self._folders[node.name] = directory, launch.environment
         return launch
 
-    async def run_setup_task(self, deed: str, places: NodeAddresses) -> None:
+    async def run_setup_task(self, deed: str, addresses: NodeAddresses) -> None:
         """Make the request that a plan wants made once. Raises InfrastructureError where it is
         refused."""
         call = self._setup_requests[deed]
-        client = ServiceClient({deed: call}, {deed: self.target(call, places)}, self.urls(places))
+        client = ServiceClient(
+            {deed: call}, {deed: self.target(call, addresses)}, self.urls(addresses)
+        )
         heard = HeardClient(client, frozenset(), self._texts)
         try:
             done = await heard.invoke(invoke(deed, {}))
@@ -290,41 +294,43 @@ class Services(ExternalSystem):
                 str(done.error), code=ErrorCode.SETUP_REQUEST_FAILED, output=str(done.error)
             )
 
-    async def ready(self, me: NodeAddress) -> bool:
+    async def ready(self, node: NodeAddress) -> bool:
         """Whether its service says so."""
-        return await check_ready(self.service_of(me.name), me)
+        return await check_ready(self.service_of(node.name), node)
 
-    async def role(self, me: NodeAddress) -> Role | None:
+    async def role(self, node: NodeAddress) -> Role | None:
         """What its service says that it is. Each service that has roles is a group of its own,
         since it has its own leader."""
-        role = await fetch_role(self.service_of(me.name), me)
+        role = await fetch_role(self.service_of(node.name), node)
         groups = [name for name in self.services if self._parts[name].roles]
-        name = self._of[me.name]
+        name = self._of[node.name]
         return role and replace(role, group=groups.index(name) if name in groups else len(groups))
 
-    async def dump(self, me: NodeAddress) -> Any:
+    async def dump(self, node: NodeAddress) -> Any:
         """What it holds, of the service that clients turn to."""
-        if not self._has_dumps or me.name not in self.nodes:
+        if not self._has_dumps or node.name not in self.nodes:
             return None
-        return await fetch_state(self.service_of(me.name), me)
+        return await fetch_state(self.service_of(node.name), node)
 
     async def open_client(
         self,
-        me: str,
+        client_id: str,
         node: NodeId,
-        places: NodeAddresses,
-        seen: ObservationCallback,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
         *,
         pinned: bool,
     ) -> ExternalClient:
         """A client of the service that clients turn to; one that makes calls in the plan's own
         words asks the same node of each service."""
         if not self._requests:
-            own = {name: places[name] for name in everyone(self.service_of(node))}
-            return await self.service_of(node).open_client(me, node, own, seen, pinned=pinned)
+            own = {name: addresses[name] for name in everyone(self.service_of(node))}
+            return await self.service_of(node).open_client(
+                client_id, node, own, on_observation, pinned=pinned
+            )
         place = self.nodes.index(node)
-        targets = {f: self.target(call, places, place) for f, call in self._requests.items()}
-        client = ServiceClient(self._requests, targets, self.urls(places))
+        targets = {f: self.target(call, addresses, place) for f, call in self._requests.items()}
+        client = ServiceClient(self._requests, targets, self.urls(addresses))
         return HeardClient(client, self.client_settings.read_operations, self._texts)
 
     def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:

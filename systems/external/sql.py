@@ -163,7 +163,7 @@ class SqlDatabase(ExternalSystem):
         """A connection to this node. Raises Failed."""
 
     async def dump(self, node: NodeAddress) -> Any:
-        """The contents of this node."""
+        """Return the contents of the built-in tables on this node."""
         with closing(await self.connect(node)) as session:
             values: dict[str, Any] = {
                 f"k{key}": text for key, text in await session.run("select k, v from kv")

@@ -105,8 +105,7 @@ class ZooKeeper(ExternalSystem):
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """How to start a server, with its configuration and the number by which the others know
-        it."""
+        """Start a server with its `zoo.cfg` and `myid` files."""
         lines = [
             f"tickTime={self.options.tick // MS}",
             f"snapCount={self.options.snapshot_every}",
@@ -129,11 +128,11 @@ class ZooKeeper(ExternalSystem):
         )
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Whether the server leads or follows."""
+        """Check that the server is a leader or a follower."""
         return await self.role(node) is not None
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """The role by the server's answer to `srvr`; the epoch is that of its last zxid."""
+        """Return the role from the `srvr` command, with the epoch of the last zxid."""
         fields = dict(
             part
             for line in (await _four_letters(node, "srvr")).splitlines()
@@ -143,7 +142,7 @@ class ZooKeeper(ExternalSystem):
         return Role(mode, int(fields["Zxid"], 16) >> 32) if mode in self.roles else None
 
     async def dump(self, node: NodeAddress) -> Any:
-        """The whole tree at this server, after a sync, without its ephemeral znodes' owners."""
+        """Return the whole tree after a sync, without the owners of ephemeral znodes."""
         places = {node.name: node}
         client = await self.open_client("dump", node.name, places, lambda op: None, pinned=True)
         try:
@@ -160,7 +159,7 @@ class ZooKeeper(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client; its session is opened meanwhile."""
+        """Create a client, which opens its session in the background."""
         at = list(addresses).index(node)
         order = [node] if pinned else [*list(addresses)[at:], *list(addresses)[:at]]
         hosts = {addresses[name].at("client"): name for name in order}

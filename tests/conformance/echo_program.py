@@ -68,14 +68,20 @@ class EchoProgram(ExternalSystem):
             read_operations=frozenset(), timeout=duration(timeout)
         )
 
-    def launch(self, me: NodeAddress, places: NodeAddresses, folder: str) -> LaunchSpec:
-        ports = (f"{name}={place.ports['client']}" for name, place in places.items())
-        return LaunchSpec((sys.executable, str(NODE), me.name, f"{folder}/data", *ports))
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        ports = (f"{name}={place.ports['client']}" for name, place in addresses.items())
+        return LaunchSpec((sys.executable, str(NODE), node.name, f"{directory}/data", *ports))
 
     async def open_client(
-        self, me: str, node: str, places: NodeAddresses, seen: ObservationCallback, *, pinned: bool
+        self,
+        client_id: str,
+        node: str,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
     ) -> ExternalClient:
-        return EchoClient(places[node], seen)
+        return EchoClient(addresses[node], on_observation)
 
-    async def dump(self, me: NodeAddress) -> Any:
-        return await asked(me, "dump")
+    async def dump(self, node: NodeAddress) -> Any:
+        return await asked(node, "dump")

@@ -29,6 +29,7 @@ from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     HostRequirement,
     NodeAddress,
+    NodeSettings,
     Told,
 )
 from weaklink.harness.contracts.state_machine import CancelTimer, Complete, Observe, Send, SetTimer
@@ -83,7 +84,7 @@ def with_database(monkeypatch: pytest.MonkeyPatch, **attributes: Any) -> None:
     import tiny
 
     for name, value in attributes.items():
-        monkeypatch.setattr(tiny.Tiny, name, value)
+        monkeypatch.setattr(tiny.Tiny, name, value, raising=False)
 
 
 @pytest.mark.live
@@ -174,7 +175,7 @@ def test_missing_program_is_named_with_its_package(
     token: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    with_database(monkeypatch, needs=(needed,))
+    with_database(monkeypatch, node_settings=NodeSettings(requirements=(needed,)))
     with pytest.raises(InfrastructureError, match=f"no-such-program: {cure}"):
         run(tiny, tmp_path)
     assert not processes(token)
@@ -184,7 +185,10 @@ def test_missing_program_is_named_with_its_package(
 def test_missing_library_is_named_with_what_installs_it(
     tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with_database(monkeypatch, library=ClientLibrary("no_such_library", "no-such-package"))
+    with_database(
+        monkeypatch,
+        client_settings=ClientSettings(library=ClientLibrary("no_such_library", "no-such-package")),
+    )
     with pytest.raises(
         InfrastructureError, match=r"no_such_library: \S+ -m pip install no-such-package"
     ):
@@ -227,7 +231,7 @@ def test_node_that_is_never_ready_is_named_with_what_ready_raised(
     async def ready(self: Any, me: Any) -> bool:
         raise RuntimeError("the moon is wrong")
 
-    with_database(monkeypatch, ready=ready, wait=0.5)
+    with_database(monkeypatch, ready=ready, node_settings=NodeSettings(startup_timeout_s=0.5))
     with pytest.raises(
         InfrastructureError, match=r"n1 not ready in 0\.5 s \(RuntimeError: the moon is wr"
     ):
