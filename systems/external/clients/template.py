@@ -94,7 +94,7 @@ def check_placeholders(
     elif isinstance(template, str):
         for name in dict.fromkeys(match[2] for match in WORD.finditer(template)):
             if name and name not in known:
-                hint = nearest(name, known) if known else "none are available here"
+                hint = nearest(name, set(known)) if known else "none are available here"
                 message = f"unknown placeholder {{{name}}} (literal: {{{{{name}}}}}): {hint}"
                 yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
