@@ -118,6 +118,6 @@ def test_nodes_reach_others_at_ports_and_addresses_that_no_plan_names(tmp_path: 
         story,
         system="program",
         system_options=options,
-        driver_options=direct,
+        options=direct,
         folder=tmp_path,
     )

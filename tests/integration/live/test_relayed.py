@@ -207,7 +207,7 @@ def test_only_who_is_cut_off_cannot_connect_to_a_node_that_all_know_by_one_addre
         story,
         system="program",
         system_options=program,
-        driver_options={"network_backend": "proxy"} if where == "machine" else {},
+        options={"network_backend": "proxy"} if where == "machine" else {},
         hosts="namespaces" if where == "namespaces" else "local",
         folder=tmp_path,
     )
