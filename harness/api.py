@@ -19,8 +19,10 @@ from weaklink.harness.drivers.process_sim.api import Scene
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import load_plan, simulates_own_code, system_of
+from weaklink.harness.runner.build import load_built_plan
+from weaklink.harness.runner.built_plan import BuiltPlan
 from weaklink.harness.runner.isolation import apart, with_rights
+from weaklink.harness.runner.plan_info import simulates_own_code
 from weaklink.harness.runner.repro_command import run_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -55,16 +57,18 @@ def carried_out(
     plan: str | Path | Mapping[str, Any], changes: tuple[str, ...], results: Path
 ) -> tuple[RunResult, Plan]:
     """What came of a plan, and the plan as it was run."""
-    loaded = load_plan(plan if isinstance(plan, Mapping) else _file(plan), changes, to_run=True)
+    built = load_built_plan(plan if isinstance(plan, Mapping) else _file(plan), changes)
+    loaded = built.plan
     flags = plan_loader.Flags(sets=changes, results=results)
     command = run_command(loaded, flags) if loaded.path else _this_program()
     # What a plan in code names belongs to this process, and may hold what a test has put there.
     may_move = loaded.path and not loaded.system.name.startswith("__main__:")
-    moves = may_move and not is_fixed() and simulates_own_code(loaded, system_of(loaded))
-    return (apart if moves else with_rights)(partial(_run, results, command), loaded), loaded
+    moves = may_move and not is_fixed() and simulates_own_code(loaded, built.system)
+    execute = partial(_run, results, command)
+    return apart(execute, loaded) if moves else with_rights(execute, built), loaded
 
 
-def _run(results: Path, command: str, plan: Plan) -> RunResult:
+def _run(results: Path, command: str, plan: Plan | BuiltPlan) -> RunResult:
     started = datetime.now().astimezone()
     return run_plan(plan, RunOptions(results=results, started=started, command=command))
 

@@ -20,7 +20,7 @@ from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, Variant
 from weaklink.harness.fuzz import promising
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner import build, plan_loader, seeded_bugs
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.repro_command import program
@@ -181,7 +181,7 @@ def _all_of(system: str, plans: Sequence[str]) -> dict[str, Planted]:
     }
     recipes = {
         name: Planted("recipes", "workload", variant)
-        for name, variant in build.recipe_variants().items()
+        for name, variant in seeded_bugs.workload_bugs().items()
         if set(variant.plans) <= set(plans)
     }
     if not rooms:
@@ -245,7 +245,7 @@ def _explored(job: Job, planted: Mapping[str, Planted], plans: Sequence[Plan]) -
             hunts.with_bug(plan, field, name, {}) if plan.workload.name in has_it else plan
             for plan in every
         ]
-        every = [plan for plan in every if not build.validate(plan, to_run=True)]
+        every = [plan for plan in every if build.is_runnable(plan)]
     return replace(job, plans=tuple(every), beside=(), explores=True)
 
 

@@ -35,7 +35,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.execution import attempt
 from weaklink.harness.drivers.live.hosts.bootstrap import cache
 from weaklink.harness.fuzz import drawn
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.build import load_built_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -149,7 +149,7 @@ def hunt(bug: Bug, which: str, seeds: range, seconds: float, results: Path) -> T
     os.environ["PATH"] = f"{commands}{os.pathsep}{path}"
     exits, failures, found, begun = Counter[int](), dict[str, int](), 0, spent()
     try:
-        plans = [load_plan(ROOT / bug.plan, ["driver=sim"], to_run=True)]
+        plans = [load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan]
         for seed in seeds:
             again = f"weaklink explore {bug.plan} --driver sim --budget 0s --seed {seed}"
             came = attempt(

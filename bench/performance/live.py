@@ -22,7 +22,7 @@ from weaklink.harness.contracts.driver import Command, Invoke, Setup, Stop, Syst
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.history import encode
 from weaklink.harness.history.op import INFO, OK, Op, invoke
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 
 ECHO = "weaklink.harness.testing.echo:system"
 
@@ -109,7 +109,7 @@ def main() -> None:
             seconds=options.seconds,
             threads=options.concurrency,
         )
-        system, nemesis = build.system(spec), build.no_nemesis()
+        system, nemesis = components.build_system(spec), components.no_nemesis()
         setup = Setup(spec, system, nemesis, 1, options.concurrency, folder)
         ending = LiveDriver().drive(setup, load, lambda status: None)
         load.file.close()

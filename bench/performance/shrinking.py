@@ -33,6 +33,7 @@ from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.store.run_directory import load_run
 from weaklink.systems import BUGS
 
@@ -89,7 +90,7 @@ def measure(plan: Plan, budget: str, results: Path) -> tuple[Row, str, Plan]:
     before = after = size(plan, first.folder)
     if small and small.shown:
         plan, after = small.plan, size(small.plan, small.outcome.folder)
-    sound = replace(plan, system=build._sound(plan.system), workload=build._sound(plan.workload))
+    sound = replace(plan, system=without_bug(plan.system), workload=without_bug(plan.workload))
     correct = run_plan(sound)
     return Row(*before, *after, round(seconds, 1)), EXIT_WORDS[correct.exit], plan
 

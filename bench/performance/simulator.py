@@ -19,7 +19,7 @@ from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 from weaklink.harness.testing.echo import Number
 
 BALLS = 10  # in play at the same time
@@ -86,7 +86,7 @@ class For:
 def ping_pong(seconds: int = 20) -> dict[str, Any]:
     """Messages a second of processor time, over `seconds` of simulated time."""
     system: Any = PingPong(2)
-    setup = Setup(SystemSpec("ping-pong", 2), system, build.no_nemesis(), 1, 1)
+    setup = Setup(SystemSpec("ping-pong", 2), system, components.no_nemesis(), 1, 1)
     begun = time.process_time()
     ending = SimDriver().drive(setup, For(seconds * SECOND), lambda status: None)
     took = time.process_time() - begun
@@ -110,7 +110,7 @@ def operations(name: str, seconds: int = 5) -> dict[str, Any]:
     history: list[Op] = []
     steps = Interpreter(load, 10, history.append)
     spec = SystemSpec(name, 3)
-    setup = Setup(spec, build.system(spec), build.no_nemesis(), 1, 10)
+    setup = Setup(spec, components.build_system(spec), components.no_nemesis(), 1, 10)
     begun = time.process_time()
     ending = SimDriver().drive(setup, steps, lambda status: None)
     took = time.process_time() - begun

@@ -14,7 +14,7 @@ The outcome of an operation is not an exception: it is ok, fail, or info with a 
 from __future__ import annotations
 
 import sysconfig
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from difflib import get_close_matches
 from traceback import walk_tb
@@ -266,7 +266,7 @@ OUTCOMES: dict[str, bool] = {
 }
 
 
-def nearest(word: str, known: Sequence[str] | set[str] | frozenset[str]) -> str:
+def nearest(word: str, known: Collection[str]) -> str:
     """A hint to append to "unknown ...": the nearest right spelling, or what there is.
 
     >>> nearest("zookeper", ["craq", "zookeeper"])

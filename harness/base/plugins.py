@@ -30,9 +30,9 @@ def own(where: str) -> Any:
         raise UserError(str(error), code=ErrorCode.IMPORT_FAILED) from error
 
 
-def of_checkout(name: str, whose: str = "") -> Any:
-    """A module of weaklink.bugs or weaklink.papers. Raises UserError, which begins with `whose`,
-    where weaklink was installed without them."""
+def of_checkout(name: str) -> Any:
+    """A module of weaklink.bugs or weaklink.papers. Raises UserError where
+    weaklink was installed without them."""
     try:
         return import_module(name)
     except ModuleNotFoundError as error:
@@ -40,5 +40,5 @@ def of_checkout(name: str, whose: str = "") -> Any:
             raise
         what = "planted bugs and papers' measurements come with a checkout of the project only"
         raise UserError(
-            f"{whose}{what} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
+            f"{what} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
         ) from error

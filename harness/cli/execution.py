@@ -27,7 +27,8 @@ from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import describe_system, guess_driver_kind, system_name
+from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
+from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.process_pool import carry_out, cores
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -81,13 +82,14 @@ class Hands(Struct, frozen=True):
 HERE = Hands()  # all of the work
 
 
-def attempt(plan: Plan, options: RunOptions) -> RunResult:
+def attempt(runnable: Plan | BuiltPlan, options: RunOptions) -> RunResult:
     """Run a plan once. A harness or machine that fails gives an
     outcome with exit 255, its `error` set and the traceback in weaklink.log.
 
     Raises UserError, which is no run's fault (but not HistoryError: the history is our own), and
     KeyboardInterrupt with a note of what was kept.
     """
+    plan = as_plan(runnable)
     folder: Path | None = None
 
     def opened(path: Path) -> None:
@@ -98,7 +100,7 @@ def attempt(plan: Plan, options: RunOptions) -> RunResult:
     results, command, known = options.results, options.command, options.known_failures
     started = datetime.now().astimezone()
     try:
-        return run_plan(plan, replace(options, started=started, on_directory=opened))
+        return run_plan(runnable, replace(options, started=started, on_directory=opened))
     except KeyboardInterrupt as error:
         what = f"its history so far is kept in {folder}; again" if folder else "not finished"
         error.add_note(f"{what}: {command}")

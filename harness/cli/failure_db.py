@@ -18,7 +18,7 @@ from weaklink.harness.cli.commands.shrink import Smaller
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.build import load_saved_plan
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.ownership import FAILURE_DATABASE, check_replaceable
 from weaklink.harness.store.run_directory import (
@@ -78,7 +78,7 @@ def _plan_of(path: Path) -> Plan | None:
     if not path.is_file():  # whoever deletes a run has no more use for it
         return None
     try:
-        return load_plan(path, ["test_count=1"], to_run=True, is_saved=True)
+        return load_saved_plan(path, ["test_count=1"]).plan
     except PlanError as error:
         say(f"{path} is no plan any more: {error}", err=True)
         return None

@@ -28,7 +28,7 @@ from weaklink.harness.report.warnings import (
     is_stopped,
     planted,
 )
-from weaklink.harness.runner.build import describe_system
+from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.repro_command import program, replay_command
 from weaklink.harness.store.run_directory import BRIEF, first_picture
 from weaklink.harness.store.run_result import Judged, RunResult

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from typing import Annotated, Any
 
@@ -147,22 +147,21 @@ def services(costs: Costs, system: System) -> dict[NodeId, Service]:
     return {node: Service(costs, kinds, costs.nodes.get(node, 1.0)) for node in everyone(system)}
 
 
-def mistakes(costs: Costs, system: System) -> list[tuple[str, str]]:
-    """What is wrong with a plan's costs for this system, as (field, what)."""
-    known, nodes = kinds_of(system), everyone(system)
-    problems = []
-    for words, around in ((costs.receive, "service_times"), (costs.send, "service_times.send")):
-        for kind in words:
+def check_service_times(costs: Costs, system: System) -> Iterator[OptionError]:
+    """Yield an error for each message kind or node in `service_times` that the system lacks."""
+    known, nodes, root = kinds_of(system), everyone(system), "service_times"
+    for times, path in ((costs.receive, (root,)), (costs.send, (root, "send"))):
+        for kind in times:
             if kind not in known:
-                what = f"{system.name!r} has no such message: {_hint(kind, known)}"
-                problems.append((f"{around}.{kind}", what))
+                message = f"{system.name!r} has no such message: {_hint(kind, known)}"
+                yield OptionError((*path, kind), message, OptionCode.UNKNOWN_NAME)
     for node in costs.nodes:
         if node not in nodes:
-            what = f"there is no node {node!r}: {nearest(node, nodes)}"
-            problems.append((f"service_times.nodes.{node}", what))
+            message = f"there is no node {node!r}: {nearest(node, nodes)}"
+            yield OptionError((root, "nodes", node), message, OptionCode.UNKNOWN_NAME)
     if costs.nodes and not costs:
-        problems.append(("service_times.nodes", "no message has a cost that could be multiplied"))
-    return problems
+        message = "no message has a service time that could be multiplied"
+        yield OptionError((root, "nodes"), message, OptionCode.CONFLICT)
 
 
 def _hint(word: str, known: Mapping[str, Kind]) -> str:

@@ -23,7 +23,7 @@ from weaklink.harness.fuzz.cluster_config import changed, if_valid
 from weaklink.harness.fuzz.fault_schedules import Faults, is_bound
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Named, Plan
 from weaklink.harness.plan.tunables import Value
-from weaklink.harness.runner import build
+from weaklink.harness.runner import plan_info
 
 # A run STAYS what its plan was made for, or is CROSSED with the cluster and faults of another, or
 # has one node ISOLATED while all else is well, or has faults of all kinds MIXED.
@@ -46,7 +46,7 @@ def drawn_settings(plan: Plan) -> list[str]:
     """The names of the settings that may get other values in plans drawn from this one."""
     return [
         name
-        for name in boundary_values.drawable(build.settings_of(plan))
+        for name in boundary_values.drawable(plan_info.settings_of(plan))
         if name not in plan.overrides
     ]
 
@@ -71,7 +71,7 @@ def drawn(plans: Sequence[Plan], seed: int) -> Plan:
     )
     if not plan.driver.deterministic:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
-    driver = build.driver_kind(plan)
+    driver = plan_info.driver_kind(plan)
     way = STAYS if stays else rng.choice(WAYS)
     own: Sequence[Named] = base.nemesis
     if way == CROSSED and driver is DriverKind.SIM and not is_own(plan.system.name):
@@ -120,7 +120,7 @@ def _with_more(plan: Plan, way: str, faults: Faults, rng: Random) -> Plan:
     for _ in range(TRIES):
         if len(plan.nemesis) < number:
             plan = _with_fault(plan, faults.any())
-    if build.driver_kind(plan) is DriverKind.SIM:
+    if plan_info.driver_kind(plan) is DriverKind.SIM:
         for share, beside in ((0.25, faults.copies), (0.4 * (way != STAYS), faults.slowness)):
             plan = _with_fault(plan, beside()) if rng.random() < share else plan
     return plan

@@ -19,7 +19,7 @@ from weaklink.harness.fuzz.boundary_values import between
 from weaklink.harness.plan.renames import original_system_key
 from weaklink.harness.plan.schema import SERVICES, Named, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, own_name
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, components, plan_info
 from weaklink.harness.runner.system_config import effective_system
 
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
@@ -28,24 +28,24 @@ TRIES = 20  # for times that go together
 
 def if_valid(plan: Plan, otherwise: Plan) -> Plan:
     """The plan, unless something is wrong with it."""
-    return otherwise if build.validate(plan, to_run=True) else plan
+    return otherwise if not build.is_runnable(plan) else plan
 
 
 def takes_any_nodes(plan: Plan) -> bool:
     """Whether the system is sure to promise the same with more or fewer nodes: an option of the
     user's own may say how many are a quorum, and each of several services says how many it has."""
     if is_own(plan.system.name) and not plan.system.options:  # but it has their defaults
-        return not boundary_values.count_nodes(build.settings_of(plan), plan.nodes)
+        return not boundary_values.count_nodes(plan_info.settings_of(plan), plan.nodes)
     return effective_system(plan).name != SERVICES and not is_own(plan.system.name)
 
 
 def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Mostly the smallest cluster. Only cores may also have one node, or more than they had: fewer
     nodes than a program expects make its quorums overlap more, and more nodes less."""
-    system = build.system_of(plan)
+    system = plan_info.system_of(plan)
     if not isinstance(system, ExternalSystem) and takes_any_nodes(plan):
         return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
-    settings = build.settings_of(plan)
+    settings = plan_info.settings_of(plan)
     is_services = effective_system(plan).name == SERVICES
     sizes = {
         name: it for name, it in settings.items() if is_services and own_name(name) == REPLICAS
@@ -66,17 +66,17 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _thresholds(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    return _tuned(plan, boundary_values.thresholds(build.settings_of(plan), rng))
+    return _tuned(plan, boundary_values.thresholds(plan_info.settings_of(plan), rng))
 
 
 def _times(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Bundled cores refuse times that do not go together, so these may be far from the usual."""
-    system, settings = plan.system.name, build.settings_of(plan)
-    is_bundled = not (isinstance(build.system_of(plan), ExternalSystem) or is_own(system))
+    system, settings = plan.system.name, plan_info.settings_of(plan)
+    is_bundled = not (isinstance(plan_info.system_of(plan), ExternalSystem) or is_own(system))
     if not is_bundled or not plan.driver.deterministic:
         return _tuned(plan, boundary_values.times(settings, rng))
     tries = (_tuned(plan, boundary_values.other_times(settings, rng)) for _ in range(TRIES))
-    return next((one for one in tries if not build.validate(one, to_run=True)), plan)
+    return next((one for one in tries if build.is_runnable(one)), plan)
 
 
 def _tuned(plan: Plan, tune: Mapping[str, Any]) -> Plan:
@@ -94,7 +94,7 @@ def _witnesses(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """More clients, that stay where something goes wrong. Readers only where a read promises the
     same at every node. Readers see an old value soonest among few keys. Writers need many: a write
     that is never answered excuses much of what happens to its key."""
-    system = build.system_of(plan)
+    system = plan_info.system_of(plan)
     has_slow_clients = isinstance(system, ExternalSystem) and system.client_settings.slow_start
     readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
     if plan.pinned_clients or plan.ops or has_slow_clients:
@@ -111,7 +111,7 @@ def _clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _burst(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    if plan.burst_on_role_change or not build.system_of(plan).roles:
+    if plan.burst_on_role_change or not plan_info.system_of(plan).roles:
         return plan
     return replace(plan, burst_on_role_change=rng.choice((10, 30)))
 
@@ -129,8 +129,10 @@ def _options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     together in a system of the user's own, nobody knows."""
     if is_own(plan.system.name):
         return plan
-    load = build.workload(plan)
-    alike = [p for p in plans if build.workload(p).checkers.keys() == load.checkers.keys()]
+    load = components.build_workload(plan)
+    alike = [
+        p for p in plans if components.build_workload(p).checkers.keys() == load.checkers.keys()
+    ]
     names = {name for other in plans for name in other.system.options}
     # Renaming an option must not change the plan that a seed generates.
     for name in sorted(names, key=partial(original_system_key, plan.system.name)):
@@ -159,7 +161,7 @@ def _spread(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 def _machines(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and
     links; a closer look at the invariants."""
-    settings = {**build.settings_of(plan), **plan.overrides}
+    settings = {**plan_info.settings_of(plan), **plan.overrides}
     skew = serialize_duration(round(between(rng, 100, 10_000)) * MS)
     drawn: dict[str, Any] = {}
     if not is_own(plan.system.name):
@@ -202,7 +204,7 @@ CHANGES: tuple[tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool
 
 def changed(plan: Plan, plans: Sequence[Plan], rng: Random, *, watches: bool) -> Plan:
     """The plan with some of the CHANGES. One that `watches` gets all that let clients see more."""
-    driver = build.driver_kind(plan)
+    driver = plan_info.driver_kind(plan)
     for share, change, sim_only in CHANGES:
         is_needed = watches and change in (_witnesses, _crowd, _burst)
         if (driver is DriverKind.SIM or not sim_only) and (is_needed or rng.random() < share):

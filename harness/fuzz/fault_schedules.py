@@ -17,7 +17,7 @@ from weaklink.harness.faults.triggers import SCHEDULE_KEYS, moments_of, rare_mom
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
 from weaklink.harness.plan.schema import Named, Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner import plan_info
 from weaklink.harness.runner.validation import fault_kind
 
 # What these do to a promise depends on the system's options, so only plans that have them do.
@@ -36,7 +36,7 @@ CUTS = ("one-way", "one-way", "bridge", "majorities-ring")
 
 def unpromised(plan: Plan) -> Mapping[str, str]:
     """Kinds of faults that are not drawn for a plan, and why: its database promises less then."""
-    return build.system_of(plan).capabilities.excluded_faults
+    return plan_info.system_of(plan).capabilities.excluded_faults
 
 
 def is_bound(fault: Named) -> bool:
@@ -58,10 +58,10 @@ class Faults:
 
     def __init__(self, plan: Plan, plans: Sequence[Plan], rng: Random) -> None:
         self._plan, self._rng = plan, rng
-        self._built = built = build.system_of(plan)
+        self._built = built = plan_info.system_of(plan)
         self._is_live = not plan.driver.deterministic
         self._lasts = FAULT_DURATIONS_MS[select_driver(plan.driver, built)]
-        times = boundary_values.own_times(plan, {**build.settings_of(plan), **plan.overrides})
+        times = boundary_values.own_times(plan, {**plan_info.settings_of(plan), **plan.overrides})
         self._times = [time / MS for time in times]
         self._last: tuple[float, float, float] | None = None  # by the clock: begin, end, every
         self._focus, self._near = rng.choice(_places(built)), rng.choice((0.3, 0.9))

@@ -42,7 +42,7 @@ from weaklink.harness.plan.schema import (
     Plan,
     package_names,
 )
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, components, plan_info
 
 SHORTEST = SECOND // 2
 CHOICES = 60  # that a plan may list, and still be read
@@ -309,7 +309,7 @@ def _lower(run: Failed, misses: int, rng: Random) -> Plan | None:
 
 def _reached(run: Failed) -> dict[str, int]:
     """The system's thresholds that can be lower, and that the run may have reached."""
-    settings = {**build.settings_of(run.plan), **run.plan.overrides}
+    settings = {**plan_info.settings_of(run.plan), **run.plan.overrides}
     counts = {name: it for name, it in settings.items() if isinstance(it, int) and it < 2 * run.ops}
     return {name: counts[name] for name in thresholds(counts, Random(0))}
 
@@ -373,7 +373,7 @@ def _joined(run: Failed, misses: int, rng: Random) -> Plan | None:
     timed = [it for it in faults if it.name in JOINABLE and "at" in it.options]
     kinds = Counter(fault.name for fault in timed)
     several = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
-    if not several or build.driver_kind(run.plan) is not DriverKind.SIM:
+    if not several or plan_info.driver_kind(run.plan) is not DriverKind.SIM:
         return None
     one = several[-1 - misses % len(several)]
     others = [it for it in several if it.name == one.name and it is not one]
@@ -403,7 +403,7 @@ def _steady(plan: Plan) -> Plan:
     """A plan of simulated cores in which a change at one time leaves later chance as it is."""
     return (
         replace(plan, driver_options={**STEADY, **plan.driver_options})
-        if build.driver_kind(plan) is DriverKind.SIM
+        if plan_info.driver_kind(plan) is DriverKind.SIM
         else plan
     )
 
@@ -421,7 +421,7 @@ def _plainer(run: Failed, misses: int, rng: Random) -> Plan | None:
     """One of the plans that are easier to read."""
     plans = [plan for plan in _plain(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
-    return plan if plan and not build.validate(plan, to_run=True) else None
+    return plan if plan and build.is_runnable(plan) else None
 
 
 def _plain(plan: Plan) -> Iterable[Plan]:
@@ -441,7 +441,7 @@ def _plain(plan: Plan) -> Iterable[Plan]:
         yield replace(plan, overrides=_without(plan.overrides, *names))
     if _is_spelled_out(plan):  # so these have no say
         yield replace(plan, workload=Named(load.name, _without(load.options, *varied)), rate=0.0)
-    keys = load.options.get("keys", build.workload(plan).keys)
+    keys = load.options.get("keys", components.build_workload(plan).keys)
     if isinstance(keys, int) and keys > 1 and not _is_spelled_out(plan):
         for fewer in (1, keys // 2):
             yield replace(plan, workload=Named(load.name, {**load.options, "keys": fewer}))
@@ -522,7 +522,7 @@ def _listed(run: Failed) -> Plan | None:
     if len(invoked) > MOST_OPS:
         return None
     plan = replace(plan, burst_on_role_change=0)
-    if not build.workload(plan).listable:
+    if not components.build_workload(plan).listable:
         return replace(plan, ops=tuple(Listed(o.time) for o in invoked if o.time < plan.time_limit))
     end = max(plan.time_limit, _in_ms(run.until or 0) + MS)
     ops = []

@@ -1,6 +1,6 @@
 """Read a plan: parse the YAML, apply renames and overrides, and convert the top level.
 
-The options of components stay plain data here. `runner.loading` validates them.
+The options of components stay plain data here. `runner.built_plan` validates them.
 """
 
 from __future__ import annotations
@@ -108,9 +108,6 @@ def parse_plan(
         renamer.apply(SourceLocation(change.flag))
     plan, errors = _convert(tree, path)
     issues += _locate(tree, errors, issues)
-    nemesis = tree.child("nemesis")
-    if nemesis and not isinstance(nemesis.value, list):  # Later errors refer to `nemesis.0`.
-        tree.value["nemesis"] = Tree([nemesis], nemesis.place, path=nemesis.path)
     return ParsedPlan(plan, tree, issues, renamer.warnings)
 
 

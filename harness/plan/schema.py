@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Mapping
 from difflib import get_close_matches
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -369,7 +369,7 @@ class PlanDocument(Options, kw_only=False):
     overrides: Mapping[str, _Setting] = {}
 
 
-class Plan(PlanDocument, dict=True):
+class Plan(PlanDocument):
     """A plan as it is run: the keys of the file, with durations in nanoseconds.
 
     Attributes:
@@ -381,11 +381,6 @@ class Plan(PlanDocument, dict=True):
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     debug: tuple[str, Nanos] | None = None
-
-    @cached_property
-    def built(self) -> list[Any]:
-        """The parts that were built to validate this plan, until its run takes them."""
-        return []
 
     @property
     def property_names(self) -> set[str]:

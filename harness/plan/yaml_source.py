@@ -82,7 +82,11 @@ class Tree(Struct):
         """Locate a problem, given by its path in current key names, in what the user wrote."""
         node, written_path = self, path
         for depth, key in enumerate(path, 1):
-            if (child := node.child(key)) is None:
+            child = node.child(key)
+            # A single item stands for a list of it, and a name for a mapping with that name.
+            if child is None and key in _implied_keys(node):
+                child = node
+            if child is None:
                 break
             node = child
             if node.path is not None:
@@ -112,6 +116,12 @@ class Tree(Struct):
         for key, child in inner.items():
             texts |= child.variables(f"{field}.{key}")
         return texts
+
+
+def _implied_keys(node: Tree) -> tuple[str | int, ...]:
+    if isinstance(node.value, str):
+        return 0, "name", "fault"
+    return () if isinstance(node.value, list) else (0,)
 
 
 def names(written: Iterable[str]) -> list[str]:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
@@ -22,7 +22,10 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import hidden
 from weaklink.harness.plan.yaml_source import Override
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.build import load_built_plan, load_plan
+from weaklink.harness.runner.built_plan import BuiltPlan
+
+T = TypeVar("T")
 
 FEW = 20  # plans that a message may name
 PLANS = Path("plans")  # the user's own
@@ -90,10 +93,29 @@ def duration_of(flag: str, text: str) -> Nanos:
         raise UserError(f"{flag}: {error}") from None
 
 
-def load_all(names: Sequence[str], flags: Flags, *, to_run: bool = False) -> list[Plan]:
-    """The plans of these names, files or folders; `to_run` is that of load_plan. Raises PlanError
-    with all that is wrong."""
-    plans: list[Plan] = []
+def load_all(names: Sequence[str], flags: Flags) -> list[Plan]:
+    """Load plans by name, file or directory, without importing user code.
+
+    Raises:
+        PlanError: With the problems of all the plans.
+    """
+    return _load_each(names, flags, load_plan)
+
+
+def build_all(names: Sequence[str], flags: Flags) -> list[BuiltPlan]:
+    """Like `load_all`, but also import and validate user-defined components, for a run."""
+    return _load_each(names, flags, load_built_plan)
+
+
+def load_runnable(names: Sequence[str], flags: Flags) -> list[Plan]:
+    """Like `build_all`, for callers that change the plans before they run them."""
+    return [built.plan for built in build_all(names, flags)]
+
+
+def _load_each(
+    names: Sequence[str], flags: Flags, load: Callable[[Path, Sequence[str | Override]], T]
+) -> list[T]:
+    plans: list[T] = []
     mistakes: dict[ValidationIssue, None] = {}  # a dict, since a bad flag is bad for every plan
     for name in names:
         try:
@@ -103,7 +125,7 @@ def load_all(names: Sequence[str], flags: Flags, *, to_run: bool = False) -> lis
             continue
         for path in paths:
             try:
-                plans.append(load_plan(path, flags.overrides(), to_run=to_run))
+                plans.append(load(path, flags.overrides()))
             except PlanError as error:
                 mistakes |= dict.fromkeys(error.issues)
     if mistakes:

@@ -32,7 +32,8 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import PROGRAM, Plan
 from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unread
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, plan_info, seeded_bugs
+from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
 from weaklink.harness.runner.health_check import DeadEnd
 from weaklink.harness.runner.log_monitor import Listener, logged
 from weaklink.harness.runner.run_options import OnStatus, Retention, RunOptions
@@ -101,7 +102,7 @@ class _Ran(Struct, frozen=True):
         return self.is_whole and not has_some
 
 
-def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
+def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
     """Run a plan once, check its history, and save the run as `options` say.
 
     Raises:
@@ -111,7 +112,7 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
     begun = time.monotonic()
     started = options.started or datetime.now().astimezone()
     results, retention = options.results, options.retention
-    test = _build_test(plan, options.hook)
+    plan, test = as_plan(runnable), _build_test(runnable, options.hook)
 
     def open_directory(results: Path) -> RunFolder:
         folder = open_run(results, plan, started, options.command)
@@ -157,8 +158,8 @@ def run_plan(plan: Plan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
     return _saved(folder, outcome)
 
 
-def _build_test(plan: Plan, hook: SetupHook | None) -> build.Test:
-    test = build.test(plan)
+def _build_test(runnable: Plan | BuiltPlan, hook: SetupHook | None) -> build.Test:
+    test = build.test(runnable)
     return replace(test, setup=test.setup.with_hook(hook))
 
 
@@ -361,7 +362,7 @@ def run_signature(plan: Plan, results: Mapping[str, Judged]) -> str:
     """
     if not (wrong := failure_signatures(results)):
         return ""
-    name, bugs = build.system_name(plan), ", ".join(build.planted_in(plan))
+    name, bugs = plan_info.system_name(plan), ", ".join(seeded_bugs.bugs_in_plan(plan))
     return f"{name} with {bugs}: {wrong[0]}" if bugs else f"{name}: {wrong[0]}"
 
 
@@ -375,7 +376,7 @@ def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[RunNote]:
     if not system.services:  # Each service may be available without a majority.
         yield from unable(history, system.nodes)
     yield from taken_twice(checked)
-    if not hash_seed.is_fixed() and build.simulates_own_code(plan, system):
+    if not hash_seed.is_fixed() and plan_info.simulates_own_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.UNFIXED)
     if (ran.is_without_dumps or not system.reports_state) and not plan.properties:
         how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
@@ -456,7 +457,7 @@ def _draw(
             ran.plan,
             ran.history,
             results,
-            system=build.describe_system(ran.plan, ran.test.driver.kind),
+            system=plan_info.describe_system(ran.plan, ran.test.driver.kind),
             judged=outcome.results,
             duration=outcome.duration_s,
             command=outcome.command,

@@ -1,8 +1,7 @@
-"""Whether the parts of a plan go together: what the workload, the faults and the driver ask of a
-system, against what it is able to do.
+"""Check that the components of a plan fit together.
 
-harness.runner.build makes the parts. Each function here yields what is wrong as (field, what),
-fields dotted as in the plan.
+The workload, the faults and the driver each require something of the system. The functions here
+compare that with the system's capabilities, and yield errors with paths from the top of the plan.
 """
 
 from __future__ import annotations
@@ -15,8 +14,8 @@ from weaklink.harness.base.errors import nearest
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
+    OptionPath,
     collect_errors,
-    format_path,
     raise_errors,
 )
 from weaklink.harness.contracts import service_time
@@ -47,8 +46,6 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import moments, why_never
 from weaklink.harness.plan.schema import OPERATIONS, SERVICES, Listed, Named, Plan
 
-Mistakes = Iterator[tuple[str, str]]
-
 
 def fault_kind(fault: str) -> str:
     """The kind of a fault by its name in a plan.
@@ -62,82 +59,93 @@ def fault_kind(fault: str) -> str:
     return "packet" if fault == "slow" else history_name(fault) if kind is None else kind.name
 
 
-def of_workload(plan: Plan, load: Workload, system: System | None) -> Mistakes:
-    """Mistakes in what the workload asks of the system, the clients and `stop_on`."""
+def check_workload(plan: Plan, load: Workload, system: System | None) -> Iterator[OptionError]:
+    """Check what the workload requires of the system, the clients and `stop_on`."""
     if system and (strangers := load.roles - system.roles):
         hint = nearest(min(strangers), {*system.nodes, *system.roles})
-        what = f"{plan.system.name!r} has no node nor role {min(strangers)!r}: {hint}"
-        yield "workload.readers", what
+        message = f"{plan.system.name!r} has no node nor role {min(strangers)!r}: {hint}"
+        yield OptionError(("workload", "readers"), message, OptionCode.UNKNOWN_NAME)
     if system and (missing := load.for_system(system.supports).needs - system.supports):
         if load.own and isinstance(system, ExternalSystem):  # It names them instead of using txn.
             missing = load.own - system.supports
         can, lacks = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
-        what = f"{plan.system.name!r} cannot do {lacks}: it supports {can}"
+        message = f"{plan.system.name!r} cannot do {lacks}: it supports {can}"
         for f in sorted(missing):
             if near := get_close_matches(f, sorted(system.supports), n=1):
-                what += f" (is {near[0]!r} meant to be {f!r}?)"
-        yield "workload", what
+                message += f" (is {near[0]!r} meant to be {f!r}?)"
+        yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
     if isinstance(system, ExternalSystem) and load.keys > 1:
         keyless = system.client_settings.keyless_operations
         # Whoever has a lock's token need not say which lock it is.
         if unsaid := sorted((load.asks or load.needs) & keyless - {"release"}):
-            what = f"it has {load.keys} keys, and {{key}} is missing in {', '.join(unsaid)}"
-            yield "workload", f"{what}: write it there, or `keys: 1` here"
+            problem = f"it has {load.keys} keys, and {{key}} is missing in {', '.join(unsaid)}"
+            message = f"{problem}: write it there, or `keys: 1` here"
+            yield OptionError(("workload",), message, OptionCode.CONFLICT)
     given, handed = plan.system.options, load.system_options  # it judges by what it hands on
     for name, value in plan.workload.options.items():
         if name in handed and name in given and value != given[name]:
-            what = f"{value!r}, but system.{name} is {given[name]!r}: give it once"
-            yield f"workload.{name}", what
+            message = f"{value!r}, but system.{name} is {given[name]!r}: give it once"
+            yield OptionError(("workload", name), message, OptionCode.CONFLICT)
     is_built_in = not is_own(plan.workload.name)
     if is_built_in and "service" in plan.workload.options and plan.system.name != SERVICES:
-        yield "workload.service", "requires a system with `services`"
+        message = "requires a system with `services`"
+        yield OptionError(("workload", "service"), message, OptionCode.UNSUPPORTED)
     if plan.burst_on_role_change and not (plan.rate or load.rate):
-        yield (
-            "burst_on_role_change",
-            "requires a `rate`: without one, clients already run at full speed",
-        )
+        message = "requires a `rate`: without one, clients already run at full speed"
+        yield OptionError(("burst_on_role_change",), message, OptionCode.CONFLICT)
     if plan.concurrency < load.fewest_clients:
-        what = f"with these options, the workload needs {load.fewest_clients} clients or more"
-        yield "concurrency", what
+        message = f"with these options, the workload needs {load.fewest_clients} clients or more"
+        yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
     if plan.concurrency % load.pipeline:
-        what = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
-        yield "concurrency", what
+        message = f"{plan.concurrency} is no multiple of the workload's pipeline, {load.pipeline}"
+        yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
     if plan.pinned_clients and any(op.f for op in plan.ops or ()):
-        yield "pinned_clients", "`ops` already says who asks what, and where"
+        message = "`ops` already says who asks what, and where"
+        yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
     elif plan.pinned_clients and not load.movable:
-        what = "'s clients cannot be moved: each has steps of its own"
-        yield "pinned_clients", f"the workload {plan.workload.name}{what}"
+        message = f"the clients of the workload {plan.workload.name} cannot be moved between nodes"
+        yield OptionError(("pinned_clients",), message, OptionCode.UNSUPPORTED)
     elif len(plan.pinned_clients) >= plan.concurrency:
-        what = f"they are {len(plan.pinned_clients)} of the {plan.concurrency} clients"
-        yield "pinned_clients", f"{what}: no ordinary client is left"
+        problem = f"they are {len(plan.pinned_clients)} of the {plan.concurrency} clients"
+        message = f"{problem}: no ordinary client is left"
+        yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
     if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
-        yield "stop_on", "what a restored backup has undone is known only when the run is over"
+        message = "what a restored backup has undone is known only when the run is over"
+        yield OptionError(("stop_on",), message, OptionCode.CONFLICT)
     if plan.stop_on and not any(hasattr(judge, "online") for judge in load.checkers.values()):
-        what = f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
-        yield "stop_on", what
-    yield from _of_ops(plan, load, system)
+        message = (
+            f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
+        )
+        yield OptionError(("stop_on",), message, OptionCode.UNSUPPORTED)
+    yield from _check_ops(plan, load, system)
 
 
-def _of_ops(plan: Plan, load: Workload, system: System | None) -> Mistakes:
-    """Mistakes in the operations that a plan spells out."""
+def _check_ops(plan: Plan, load: Workload, system: System | None) -> Iterator[OptionError]:
+    """Check the operations that the plan lists."""
     ops, fs = [op for op in plan.ops or () if op.f], load.asks or load.needs
     if ops and not load.listable:
-        what = f"the workload {plan.workload.name!r} makes its operations itself"
-        yield "ops", f"{what}: give only their times, such as {{at: 1s}}"
+        problem = f"the workload {plan.workload.name!r} makes its operations itself"
+        message = f"{problem}: give only their times, such as {{at: 1s}}"
+        yield OptionError(("ops",), message, OptionCode.UNSUPPORTED)
         return
     if ops and len(ops) < len(plan.ops or ()):
-        yield "ops", "some entries have an `f`, and some have none"
+        message = "some entries have an `f`, and some have none"
+        yield OptionError(("ops",), message, OptionCode.CONFLICT)
     for f in sorted({op.f for op in ops} - fs):
-        yield "ops", f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
+        message = f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
+        yield OptionError(("ops",), message, OptionCode.UNKNOWN_NAME)
     is_ours = not is_own(plan.workload.name) and plan.workload.name != OPERATIONS
     for op in ops if is_ours else ():
-        if what := _misshapen(op):
-            yield "ops", f"the {op.f} at {serialize_duration(op.at)}: {what}"
+        if problem := _misshapen(op):
+            message = f"the {op.f} at {serialize_duration(op.at)}: {problem}"
+            yield OptionError(("ops",), message, OptionCode.INVALID_VALUE)
     if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
-        yield "ops", f"client {last} takes a concurrency of {last + 1}: they count from 0"
+        message = f"client {last} takes a concurrency of {last + 1}: they count from 0"
+        yield OptionError(("ops",), message, OptionCode.CONFLICT)
     known = everyone(system) if system else ()
     for node in sorted({op.node for op in ops} - {"", *known}) if known else ():
-        yield "ops", f"there is no node {node!r}: {nearest(node, known)}"
+        message = f"there is no node {node!r}: {nearest(node, known)}"
+        yield OptionError(("ops",), message, OptionCode.UNKNOWN_NAME)
 
 
 def _misshapen(op: Listed) -> str:
@@ -156,19 +164,22 @@ def _misshapen(op: Listed) -> str:
     return ""
 
 
-def of_tune(plan: Plan, settings: Mapping[str, object]) -> Mistakes:
-    """Mistakes in `overrides`: names that are none of the system's `settings`, times for
-    numbers."""
+def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[OptionError]:
+    """Check that each key of `overrides` is one of the `settings`, and has a value of its type."""
     for name, value in plan.overrides.items():
         if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
-            yield f"overrides.{name}", f"expected a number such as {settings[name]}, got {value!r}"
+            message = f"expected a number such as {settings[name]}, got {value!r}"
+            yield OptionError(("overrides", name), message, OptionCode.WRONG_TYPE)
         if name not in settings:
             hint = nearest(name, set(settings)) if settings else "it has none"
-            yield f"overrides.{name}", f"the system has no setting {name!r}: {hint}"
+            message = f"the system has no setting {name!r}: {hint}"
+            yield OptionError(("overrides", name), message, OptionCode.UNKNOWN_NAME)
 
 
-def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
-    """Mistakes in a fault that the system cannot do, or whose targets it does not have."""
+def check_fault(
+    path: OptionPath, fault: Named, nemesis: Nemesis, system: System
+) -> Iterator[OptionError]:
+    """Check that the system supports a fault and has its targets."""
     from weaklink.nemesis.target import nodes_named
 
     missing = sorted(nemesis.asks - system.supports)
@@ -179,30 +190,35 @@ def of_fault(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mist
         unlocks = system.capabilities.enabling_options
         options = ", ".join(sorted({unlocks[f] for f in missing if f in unlocks}))
         hint = f": that takes {options}" if options else ""
-        what = f"{system.name!r} cannot do {', '.join(missing)}, which {fault.name} needs{hint}"
-        yield field, what
+        message = f"{system.name!r} cannot do {', '.join(missing)}, which {fault.name} needs{hint}"
+        yield OptionError(path, message, OptionCode.UNSUPPORTED)
     elif there is not None and shards > there:
-        yield f"{field}.shards", f"{shards} are asked for, but {system.name!r} has {there} here"
+        message = f"{shards} are asked for, but {system.name!r} has {there} here"
+        yield OptionError((*path, "shards"), message, OptionCode.CONFLICT)
     if not isinstance(system, ExternalSystem) and not nemesis.needs.isdisjoint(OF_PROGRAMS):
-        yield field, f"{fault.name} is for programs and databases, and {system.name!r} is neither"
+        message = f"{fault.name} is for programs and databases, and {system.name!r} is neither"
+        yield OptionError(path, message, OptionCode.UNSUPPORTED)
     known = everyone(system)
     for option in ("targets", "links"):
         for name in nodes_named(fault.options.get(option)):
             if name not in known:
-                yield f"{field}.{option}", f"there is no node {name!r}: {nearest(name, known)}"
+                message = f"there is no node {name!r}: {nearest(name, known)}"
+                yield OptionError((*path, option), message, OptionCode.UNKNOWN_NAME)
     for moment in moments(fault.options):
         if why := why_never(moment, system):
-            yield f"{field}.trigger", why
-    yield from _of_targets(field, fault, nemesis, system)
+            yield OptionError((*path, "trigger"), why, OptionCode.UNSUPPORTED)
+    yield from _check_targets(path, fault, nemesis, system)
 
 
-def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> Mistakes:
-    """Roles, counts and services that the system does not have, or has too few of."""
+def _check_targets(
+    path: OptionPath, fault: Named, nemesis: Nemesis, system: System
+) -> Iterator[OptionError]:
+    """Check the roles, counts and services that a fault targets."""
     from weaklink.nemesis import target
     from weaklink.nemesis.network import is_cut
 
     known, services = everyone(system), system.services
-    drawn, there = target.alternatives(target.of(fault.options)), f"{field}.targets"
+    drawn, there = target.alternatives(target.of(fault.options)), (*path, "targets")
     groups = [*filter(target.has_words, drawn)]
     for group in groups:
         for whole in dict.fromkeys(group):
@@ -210,27 +226,33 @@ def _of_targets(field: str, fault: Named, nemesis: Nemesis, system: System) -> M
             most = len(services.get(service, known) if service else system.nodes)
             most = len(known) if word == "manager" else most - (word == "follower")
             if (count := group.count(whole)) > max(1, most):
-                yield there, f"{whole} is named {count} times, for {most} such nodes"
+                message = f"{whole} is named {count} times, for {most} such nodes"
+                yield OptionError(there, message, OptionCode.CONFLICT)
     words = dict.fromkeys(word for group in groups for word in group if not target.is_node(word))
     cuts = fault.name == "partition" and "links" not in fault.options
     for place, whole in enumerate((*drawn, *words)):
         service, word = target.in_service(whole)
         if service and service not in services:
-            yield there, f"there is no service {service!r}: {nearest(service, [*services])}"
+            message = f"there is no service {service!r}: {nearest(service, [*services])}"
+            yield OptionError(there, message, OptionCode.UNKNOWN_NAME)
             continue
         nodes, name = services[service] if service else system.nodes, repr(service or system.name)
         owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
         if owner and Save in nemesis.needs and not owner.implements(SupportsBackup):
-            what = f"nobody says how to take a backup of {name}"
-            yield field, f"{what}: a program's `backup` and `restore` do"
+            problem = f"nobody says how to take a backup of {name}"
+            message = f"{problem}: a program's `backup` and `restore` do"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
         roles = owner.roles if owner and service else system.roles
         if word in ROLES and word not in roles:
-            yield there, f"{name} has no {word}; its roles: {', '.join(sorted(roles)) or 'none'}"
+            message = f"{name} has no {word}; its roles: {', '.join(sorted(roles)) or 'none'}"
+            yield OptionError(there, message, OptionCode.UNKNOWN_NAME)
         others = [node for node in known if node not in nodes]
         if word == QUORUM_SAFE and len(nodes) < 3:
-            yield there, "`quorum-safe` requires at least 3 nodes"
+            message = "`quorum-safe` requires at least 3 nodes"
+            yield OptionError(there, message, OptionCode.CONFLICT)
         elif cuts and place < len(drawn) and not is_cut(word, nodes, others):
-            yield there, f"{word!r} cuts nothing: there is nobody on the other side"
+            message = f"{word!r} cuts nothing: there is nobody on the other side"
+            yield OptionError(there, message, OptionCode.CONFLICT)
 
 
 def check_queries(
@@ -252,84 +274,103 @@ def check_queries(
     raise_errors(errors)
 
 
-def of_driver(plan: Plan, system: System | None) -> Mistakes:
-    """Mistakes in the driver, its hosts, costs and options."""
+def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
+    """Check the driver, the hosts, the service times and the driver options."""
     from weaklink.harness.runner.driver_options import check_driver_options
 
     driver = select_driver(plan.driver, system).capabilities
     if plan.hosts != "local" and not driver.supports_hosts:
-        yield "hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)"
+        message = "the simulator has no hosts: it takes `driver: live` (--driver live)"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     if plan.service_times and not driver.supports_service_times:
-        yield "service_times", "only the simulator of state machines supports service times"
+        message = "only the simulator of state machines supports service times"
+        yield OptionError(("service_times",), message, OptionCode.UNSUPPORTED)
     elif system:
-        yield from service_time.mistakes(plan.service_times, system)
+        yield from service_time.check_service_times(plan.service_times, system)
     if isinstance(system, ExternalSystem):
-        yield from _of_database(plan, system)
+        yield from _check_external_system(plan, system)
     elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
-        what = f"each node imports {short_name(plan.system.name)}: put it into a module of its own"
-        yield "system", what
+        message = (
+            f"each node imports {short_name(plan.system.name)}: put it into a module of its own"
+        )
+        yield OptionError(("system",), message, OptionCode.UNSUPPORTED)
     if isinstance(system, StdioSystem):
-        yield from _of_speaking(plan, system)
-    yield from ((format_path(e.path), e.message) for e in check_driver_options(plan, system))
+        yield from _check_stdio_system(plan, system)
+    yield from check_driver_options(plan, system)
 
 
-def _of_database(plan: Plan, database: ExternalSystem) -> Mistakes:
-    """What nobody can do with a program of others'."""
+def _check_external_system(plan: Plan, database: ExternalSystem) -> Iterator[OptionError]:
+    """Check the driver and the faults against the capabilities of an external system."""
     name, disk = database.name, plan.driver_options.get("disk_backend")
     if select_driver(plan.driver, database) is DriverKind.PROCESS_SIM:
         parts = [database.service_of(node) for node in everyone(database)]
         unable = (p.name for p in parts if p.capabilities.simulation is SimulationSupport.NONE)
         if other := next(unable, ""):
             able_to = "as programs in Python and a single PostgreSQL, Redis or Valkey can"
-            yield "driver", f"{other!r} cannot be simulated, {able_to}: `driver: live`"
-    for field, fault, kind in _known_faults(plan):
+            message = f"{other!r} cannot be simulated, {able_to}: `driver: live`"
+            yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    for path, fault, kind in _known_faults(plan):
         if kind == "clock" and (why := database.capabilities.clock_faults_unsupported_reason):
-            yield field, f"the clock of {name!r} cannot be moved: {why}"
+            message = f"the clock of {name!r} cannot be moved: {why}"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name == "corrupt":
-            what = f"nobody but {name!r} knows its records, and how a node comes back without them"
-            yield field, f"corrupt is for our own systems: {what}; torn-write can be done"
+            problem = (
+                f"nobody but {name!r} knows its records, and how a node comes back without them"
+            )
+            message = f"corrupt is for our own systems: {problem}; torn-write can be done"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name in ("slow-disk", "fill-disk") and disk == "syscalls":
-            yield field, f"the {disk} backend cannot inject {fault.name}: use `disk_backend: fuse`"
+            message = f"the {disk} backend cannot inject {fault.name}: use `disk_backend: fuse`"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
 
 
-def _of_speaking(plan: Plan, system: System) -> Mistakes:
-    """What nobody can do with programs that speak by lines."""
+def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
+    """Check the driver and the faults against what stdio programs support."""
     nodes = f"nodes of {system.name!r}"
     if plan.driver not in system.drivers:
-        yield "driver", f"{nodes} are programs, which cannot be simulated: `driver: live`"
+        message = f"{nodes} are programs, which cannot be simulated: `driver: live`"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     if plan.hosts != "local":
-        yield "hosts", f"{nodes} run on this machine, where all links can be cut: `local`"
-    for field, fault, kind in _known_faults(plan):
+        message = f"{nodes} run on this machine, where all links can be cut: `local`"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
+    for path, fault, kind in _known_faults(plan):
         options = fault.options
         if options.get("duplicate") and options.get("clients", "links" not in options):
-            what = "what a client asks once must not come twice: clients: false"
-            yield f"{field}.duplicate", what
+            message = "what a client asks once must not come twice: clients: false"
+            yield OptionError((*path, "duplicate"), message, OptionCode.CONFLICT)
         if kind in ("clock", "disk"):
-            yield field, f"{fault.name} is not for {system.name!r}: links and processes are"
+            message = f"{fault.name} is not for {system.name!r}: links and processes are"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
 
 
-def _known_faults(plan: Plan) -> Iterator[tuple[str, Named, str]]:
-    """The faults of a plan whose names are known, each with its field and its kind."""
+def _known_faults(plan: Plan) -> Iterator[tuple[OptionPath, Named, str]]:
+    """Yield the path, the fault and the kind of each fault whose name is known."""
     from weaklink.nemesis import REGISTRY
 
     for place, fault in enumerate(plan.nemesis):
         if fault.name in REGISTRY or is_own(fault.name):
-            yield f"nemesis.{place}", fault, fault_kind(fault.name)
+            yield ("nemesis", place), fault, fault_kind(fault.name)
 
 
-def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mistakes:
-    """Mistakes in `checkers` and `expect`; what is expected of a checker that does not run would
-    always come out as expected."""
+def check_checkers(
+    plan: Plan, load: Workload | None, system: System | None
+) -> Iterator[OptionError]:
+    """Check `logs.services`, `checkers` and `expect`.
+
+    An expectation for a checker that does not run is an error, because it would always be met.
+    """
     from weaklink.checker import REGISTRY
     from weaklink.checker.run.node_reports import NOTHING
 
     services = plan.system.options.get("services", ()) if system else plan.logs.services
     for name in plan.logs.services:
         if name not in services:
-            yield f"logs.services.{name}", f"there is no service {name!r}"
+            message = f"there is no service {name!r}"
+            yield OptionError(("logs", "services", name), message, OptionCode.UNKNOWN_NAME)
     for i, name in enumerate(plan.checkers):
         if name not in REGISTRY and not is_own(name):
-            yield f"checkers.{i}", f"unknown checker {name!r}: {nearest(name, set(REGISTRY))}"
+            message = f"unknown checker {name!r}: {nearest(name, set(REGISTRY))}"
+            yield OptionError(("checkers", i), message, OptionCode.UNKNOWN_NAME)
     own = load.checkers if load else plan.expect  # of a workload that is wrong nobody knows them
     running = {
         "faults-applied",
@@ -344,10 +385,13 @@ def of_checks(plan: Plan, load: Workload | None, system: System | None) -> Mista
     running |= plan.property_names
     running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
-        field = f"expect.{name}"
+        path = ("expect", name)
         if name not in running and name in REGISTRY:
-            yield field, f"no such check is made here; `checkers: [{name}]` adds it"
+            message = f"no such check is made here; `checkers: [{name}]` adds it"
+            yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
         elif name not in running:
-            yield field, f"unknown checker {name!r}: {nearest(name, running)}"
+            message = f"unknown checker {name!r}: {nearest(name, running)}"
+            yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
         if name == "faults-applied" and verdict != Verdict.VALID:
-            yield field, "whether the faults happened cannot be overridden"
+            message = "whether the faults happened cannot be overridden"
+            yield OptionError(path, message, OptionCode.INVALID_VALUE)

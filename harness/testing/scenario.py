@@ -206,11 +206,11 @@ def tell(
     """Run a story on this driver, with three nodes; raises what the story's own assertions raise. A
     system that is not given by name can only be simulated. `needs` are the actions that the driver
     has to be made ready for."""
-    from weaklink.harness.runner.build import system as build
+    from weaklink.harness.runner.components import build_system
 
     name = system if isinstance(system, str) else system.name
     spec = SystemSpec(name, 3, system_options or {})
-    built = build(spec) if isinstance(system, str) else system
+    built = build_system(spec) if isinstance(system, str) else system
     nemesis = _Verbatim(needs)
     teller = _Teller(story, concurrency)
     setup = Setup(

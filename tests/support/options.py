@@ -10,6 +10,8 @@ import pytest
 
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path, options_type
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.build import validate
 
 
 def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[tuple[str, str]]:
@@ -22,6 +24,11 @@ def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> lis
 def invalid_paths(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[str]:
     """Return the dotted path of each OptionError that the call must raise."""
     return [path for path, _ in option_errors(call, *args, **kwargs)]
+
+
+def plan_errors(plan: Plan) -> list[tuple[str, str]]:
+    """Return the dotted path and the code of each error in a plan's components."""
+    return [(format_path(error.path), error.code) for error in validate(plan)]
 
 
 def build_workload(

@@ -296,10 +296,10 @@ def run_storm(
     **storm_options: Any,
 ) -> Run:
     """Run one storm in the simulator; final reads of each key through each node."""
-    from weaklink.harness.runner.build import system as build
+    from weaklink.harness.runner.components import build_system
 
     spec = SystemSpec(name, nodes, options or {})
-    system = build(spec)
+    system = build_system(spec)
     finals = [invoke("read", key=key, node=n) for key in final_keys for n in system.nodes]
     storm = Storm(
         system, make, stream(seed, "storm"), clients=clients, lasts=lasts, finals=finals,

@@ -37,7 +37,7 @@ from weaklink.harness.history.formatting import clean, several
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import Value
 from weaklink.harness.report import junit
-from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner import plan_info, plan_loader
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, run_command
@@ -100,7 +100,7 @@ def chaos(
     A run begins while time is left, so the last one may end after the budget. Passing runs are
     counted, and leave no folder.
     """
-    plans = plan_loader.load_all(names, flags, to_run=True)
+    plans = plan_loader.load_runnable(names, flags)
     convert_signatures(flags.results, partial(failure_db.is_asked_for, plans=plans))
     first = _first_seed(flags)
     campaign = _Campaign(
@@ -144,7 +144,7 @@ def _promising(names: Sequence[str], flags: Flags) -> list[Plan]:
     plans: list[Plan] = []
     for name in names:
         of_system = [str(file) for file in plan_loader.of_system(name, plan_loader.roots())]
-        plans += plan_loader.load_all(of_system or [name], flags, to_run=True)
+        plans += plan_loader.load_runnable(of_system or [name], flags)
     if fit := promising(plans):
         return fit
     what = "every plan expects something to go wrong, so nothing would be new"
@@ -389,7 +389,11 @@ def _shared(runs: Sequence[Drawn]) -> str:
 def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
     """A program may refuse to start or to work with the `values` that were drawn for it. That is no
     failure: the runs that keep their plan's values say whether it works at all."""
-    if outcome.error is None or not values or not isinstance(build.system_of(plan), ExternalSystem):
+    if (
+        outcome.error is None
+        or not values
+        or not isinstance(plan_info.system_of(plan), ExternalSystem)
+    ):
         return outcome
     error = outcome.error
     if outcome.ops and error.code != ErrorCode.OPERATION_NEVER_SUCCEEDED:  # Something else failed.

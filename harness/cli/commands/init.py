@@ -27,7 +27,7 @@ from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
 from weaklink.harness.drivers.live.hosts.probe import seems_python
 from weaklink.harness.history.formatting import several
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner import components, plan_loader
 from weaklink.harness.runner.host_capabilities import PROGRAMS
 from weaklink.harness.runner.repro_command import program
 from weaklink.systems.external import protocol_detection
@@ -188,7 +188,7 @@ def _options(command: Sequence[str]) -> dict[str, Any]:
 def _system(options: Mapping[str, Any], nodes: int) -> System:
     """The program with a client that asks nothing."""
     asks = {"http": {"read": {"get": "/"}}}
-    return build.system(SystemSpec("program", nodes, {**options, "client": asks}))
+    return components.build_system(SystemSpec("program", nodes, {**options, "client": asks}))
 
 
 def _look_around(command: Sequence[str], nodes: int) -> Seen:
@@ -273,7 +273,7 @@ def _look(options: Mapping[str, Any], nodes: int) -> Seen:
     setup = Setup(
         spec=SystemSpec("program", nodes),
         system=system,
-        nemesis=build.no_nemesis(),
+        nemesis=components.no_nemesis(),
         seed=0,
         concurrency=nodes,
         pipeline=PIPELINE,

@@ -17,7 +17,7 @@ from msgspec.structs import fields, replace
 from weaklink.harness.base.durations import SECOND, typed
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue, nearest
 from weaklink.harness.base.exit_codes import worst_across
-from weaklink.harness.base.options import OptionCode, options_type
+from weaklink.harness.base.options import OptionCode, format_path, options_type
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -147,8 +147,8 @@ def plan_of(flags: Flags) -> Plan:
     )
     if not mistakes:
         mistakes = [
-            ValidationIssue(SourceLocation(_flag(field)), "", what, OptionCode.INVALID_VALUE)
-            for field, what in build.validate(plan, to_run=True)
+            ValidationIssue(SourceLocation(_flag(format_path(it.path))), "", it.message, it.code)
+            for it in build.validate(plan)
         ]
     if mistakes:
         raise PlanError(mistakes)

@@ -24,7 +24,7 @@ from weaklink.harness.mutation import LIES
 from weaklink.harness.mutation.allowed import why_legal
 from weaklink.harness.mutation.op_semantics import asking
 from weaklink.harness.plan.schema import Named, Plan
-from weaklink.harness.runner import build, plan_loader as load
+from weaklink.harness.runner import build, components, plan_info, plan_loader as load
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import run_command
@@ -105,13 +105,13 @@ CHANGES: Mapping[str, Sequence[Change]] = {
 def doubt(names: Sequence[str], flags: Flags, *, seeds: int, hands: Hands) -> int:
     """Tell each lie in `seeds` runs of each plan, and say which were noticed. The exit code is 1 if
     one was missed that breaks a promise. Raises UserError."""
-    plans = load.load_all(names, flags, to_run=True)
+    plans = load.load_runnable(names, flags)
     return worst_across([_Doubt(plan, flags, hands).all(seeds) for plan in plans])
 
 
 def briefly(name: str, flags: Flags) -> None:
     """Tell each lie in one short run, all in a minute, and say which were noticed."""
-    (plan,) = load.load_all([name], flags, to_run=True)
+    (plan,) = load.load_runnable([name], flags)
     faults = [
         fault
         if fault.options.keys() & {"at", "trigger"}
@@ -130,7 +130,7 @@ class _Doubt:
             what = f"it expects {wrong[0]} to be {plan.expect[wrong[0]]}, lies or not"
             raise UserError(f"{plan.path or plan.name}: {what}")
         self._plan, self._flags, self._hands = plan, flags, hands
-        load = build.workload(plan)
+        load = components.build_workload(plan)
         self._checks, self._does = load.checkers, load.asks or load.needs
         self._acts = build.test(plan).setup.nemesis.needs
         self._trouble = ""  # what went wrong where nobody lied
@@ -219,7 +219,7 @@ class _Doubt:
         is tried helps."""
         for change in CHANGES[lie]:
             better = [change.make(plan) for plan in plans]
-            if build.validate(better[0], to_run=True) or not (sound := self._sound(better)):
+            if not build.is_runnable(better[0]) or not (sound := self._sound(better)):
                 continue
             heard = self._runs([Piece(plan, lie) for plan in sound])
             noticed = sum(one.run.exit == EXIT_WRONG for one in heard if one.told)
@@ -254,7 +254,7 @@ def _do(flags: Flags, piece: Piece) -> Heard:
     """Run a piece, and keep nothing of it."""
     plan, lie = piece.plan, None
     if piece.lie:
-        system = build.system_of(plan)
+        system = plan_info.system_of(plan)
         known = system.client_settings.read_operations if isinstance(system, ExternalSystem) else ()
         own = asking(plan.workload.options.get("operations", {}))
         lie = LIES[piece.lie](plan, own.union(known))

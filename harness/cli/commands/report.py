@@ -14,7 +14,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.formatting import clean
 from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import describe_system, guess_driver_kind, system_name
+from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import replay_command
 from weaklink.harness.store.run_directory import StoredRun, ask_inside

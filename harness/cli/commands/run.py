@@ -24,8 +24,10 @@ from weaklink.harness.contracts.system import everyone
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import driver_kind, load_plan, system_of
+from weaklink.harness.runner.build import load_saved_plan
+from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
 from weaklink.harness.runner.isolation import patience, with_rights
+from weaklink.harness.runner.plan_info import driver_kind, system_of
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.harness.runner.repro_command import program, replay_command, run_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -48,16 +50,19 @@ def run(
     `report` is the file of the JUnit XML. What is done when the user stops it is still reported.
     """
     outcomes: list[RunResult] = []
-    plans = plan_loader.load_all(names, flags, to_run=True)
+    built = plan_loader.build_all(names, flags)
+    plans = [it.plan for it in built]
     if report is not None:
         junit.write(report, [])  # what cannot be written is said now, not when all is over
     convert_signatures(flags.results, partial(has_same_components, others=plans))
-    work = [
-        replace(plan, seed=plan.seed + n) if n else plan
-        for plan in plans
-        for n in range(plan.test_count)
+    # The first run of each plan uses the components that were built to validate it.
+    runs: list[Plan | BuiltPlan] = [
+        replace(it.plan, seed=it.plan.seed + n) if n else it
+        for it in built
+        for n in range(it.plan.test_count)
     ]
-    work = list(hands.share(work))
+    runs = list(hands.share(runs))
+    work = [as_plan(it) for it in runs]
     if not work:
         say("no run is in this share of the work", err=True)
     jobs = min(len(work), hands.at_a_time(plans))
@@ -79,7 +84,7 @@ def run(
                         _say(ended[place], work[place], json=json)
                         outcomes.append(ended[place])
         else:
-            outcomes.extend(one(plan, flags, json=json) for plan in work)
+            outcomes.extend(one(it, flags, json=json) for it in runs)
     finally:
         finish(outcomes, flags.results, report)
     if not json and len(outcomes) > 1:
@@ -88,28 +93,32 @@ def run(
     return worst_across([outcome.exit for outcome in outcomes])
 
 
-def one(plan: Plan, flags: Flags, *, json: bool, command: str | None = None) -> RunResult:
+def one(
+    runnable: Plan | BuiltPlan, flags: Flags, *, json: bool, command: str | None = None
+) -> RunResult:
     """Run a plan once and print its outcome."""
-    outcome = with_rights(partial(_showing, flags, command), plan)
-    _say(outcome, plan, json=json)
+    outcome = with_rights(partial(_showing, flags, command), runnable)
+    _say(outcome, as_plan(runnable), json=json)
     return outcome
 
 
-def _showing(flags: Flags, command: str | None, plan: Plan) -> RunResult:
+def _showing(flags: Flags, command: str | None, runnable: Plan | BuiltPlan) -> RunResult:
     """Run a plan once, and show how it goes."""
+    plan = as_plan(runnable)
     with progress(plan, f"{plan.name} (seed {plan.seed})") as shown:
-        return _quietly(flags, plan, command, shown.update)
+        return _quietly(flags, runnable, command, shown.update)
 
 
 def _quietly(
     flags: Flags,
-    plan: Plan,
+    runnable: Plan | BuiltPlan,
     command: str | None = None,
     on_status: Callable[..., None] | None = None,
 ) -> RunResult:
     """Run a plan once, and print nothing."""
+    plan = as_plan(runnable)
     return attempt(
-        plan,
+        runnable,
         RunOptions(
             results=flags.results,
             command=command or run_command(plan, flags),
@@ -156,7 +165,7 @@ def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> i
     same, byte for byte; where it is not, the exit code is at least 1. Where a `node` is given,
     somebody looks at its program at this moment of the run."""
     folder = plan_loader.run_folder(name, results or Path("results"))
-    plan = load_plan(folder / "plan.yaml", ["test_count=1"], to_run=True, is_saved=True)
+    plan = load_saved_plan(folder / "plan.yaml", ["test_count=1"]).plan
     if node:
         plan = replace(plan, debug=_to_debug(plan, node, at))
     flags = Flags(results=results or plan_loader.results_of(folder))

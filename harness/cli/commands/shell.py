@@ -24,7 +24,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import HOSTS
 from weaklink.harness.plan.ssh_target import remote
-from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner import components, plan_loader, shell_dialects
 from weaklink.harness.runner.repro_command import program
 from weaklink.harness.shell import fault, parser, session_log
 from weaklink.harness.shell.command_set import CONNECT, ENDED, Dialect, Request
@@ -47,9 +47,9 @@ def shell(what: str, *, nodes: int | None, sets: Sequence[str], hosts: str | Non
     )
     if not 1 <= asked.spec.nodes <= MOST_NODES:
         raise UserError(f"nodes: a shell has 1 to {MOST_NODES}, not {asked.spec.nodes}")
-    dialect = build.dialect(asked.spec.name)
+    dialect = shell_dialects.shell_dialect(asked.spec.name)
     spec = replace(asked.spec, options={**dialect.options, **asked.spec.options})
-    system = dialect.prepare(build.system(spec))
+    system = dialect.prepare(components.build_system(spec))
     terminal = Terminal(parser.every_word(dialect))
     uncut = (
         "" if asked.hosts != "local" or system.capabilities.supports_relays else why_not_as_local()
@@ -58,7 +58,7 @@ def shell(what: str, *, nodes: int | None, sets: Sequence[str], hosts: str | Non
     setup = Setup(
         spec=spec,
         system=system,
-        nemesis=build.no_nemesis(frozenset() if uncut else frozenset({CUT})),
+        nemesis=components.no_nemesis(frozenset() if uncut else frozenset({CUT})),
         seed=time.time_ns(),
         concurrency=spec.nodes,
         pipeline=PIPELINE,
@@ -86,15 +86,13 @@ def _is_plan(what: str) -> bool:
 def _of_plan(path: str, nodes: int | None, sets: Sequence[str], hosts: str | None) -> _Asked:
     """The system of a plan, as a run of it would have it."""
     count = () if nodes is None else (f"nodes={nodes}",)
-    plans = plan_loader.load_all(
-        [path], plan_loader.Flags(sets=(*sets, *count), hosts=hosts), to_run=True
-    )
+    plans = plan_loader.load_runnable([path], plan_loader.Flags(sets=(*sets, *count), hosts=hosts))
     if len(plans) != 1:
         raise UserError(f"{path}: a shell takes one plan, and here are {len(plans)}")
     (plan,) = plans
     return _Asked(
         plan.name,
-        build.spec(plan, build.workload(plan)),
+        components.system_spec(plan, components.build_workload(plan)),
         plan.hosts,
         plan.driver_options,
         Secrets(plan).hidden,

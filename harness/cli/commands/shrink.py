@@ -38,7 +38,7 @@ from weaklink.harness.history.formatting import several
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import Shrinking, tell_shrinking
-from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner import build, plan_info, plan_loader
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.repro_command import run_command
@@ -118,12 +118,12 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     than the first, and no more operations. None where there is no such plan."""
     begun, seconds = time.monotonic(), limit / SECOND
     stored = load_run(folder)
-    plan = build.load_plan(folder / "plan.yaml", to_run=True, is_saved=True)
+    plan = build.load_saved_plan(folder / "plan.yaml").plan
     looked, wrong = _shown(folder, plan, results_with_findings(folder, plan))
     took = stored.results.get("duration_s", 0.0)
     if not plan.driver.deterministic:  # some time is for the runs of the smallest plan
         seconds -= min(seconds / 2, AGAIN * took)
-    has_schedule = build.driver_kind(plan).capabilities.controls_schedule
+    has_schedule = plan_info.driver_kind(plan).capabilities.controls_schedule
     first = _first(looked, stored, wrong)
     tries = _Tries(wrong, first, longest=max(LONGEST, TIMES * took))
     path, flags = folder / SHRUNK, plan_loader.Flags(results=results)
@@ -295,7 +295,7 @@ class _Tries:
         """Whether simulated cores show the failure before their recovery begins."""
         best = self.best
         is_early = best.until is not None and best.until <= best.plan.time_limit
-        return is_early and build.driver_kind(best.plan) is DriverKind.SIM
+        return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
 
     def _hastily(self, plan: Plan) -> Failed | None:
         """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant

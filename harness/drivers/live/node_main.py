@@ -45,7 +45,7 @@ from weaklink.harness.drivers.live.network.connections import (
 )
 from weaklink.harness.faults.triggers import OF_CORES, RECEIVES, Awaited
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 
 FIRST_LIMIT = 1.0  # seconds that a node waits for its peers, who may be busy, before it starts
 
@@ -91,7 +91,7 @@ class Node:
 
     async def _begin(self, begin: control_channel.Begin) -> None:
         """Build the core, open the file, listen."""
-        system = build.system(begin.spec, is_given=True)
+        system = components.build_system(begin.spec, is_trusted=True)
         me = self._me = begin.me
         assert isinstance(system, StateMachineSystem)
         self._core = system.node(me, stream(begin.seed, f"{me}/{begin.incarnation}"))

@@ -128,13 +128,13 @@ def test_run_kept_of_parts_that_are_not_marked_says_what_to_mark(weaklink: Run) 
     ("change", "said"),
     [
         ({"workload": lambda: 1}, "the plan: workload: <lambda> has to be a class or function at"),
-        ({"workload": {"name": register, "keys": 1}}, "unexpected keyword argument 'keys'"),
+        ({"workload": {"name": register, "keys": 1}}, "workload.keys: unknown key"),
         (
             {"workload": Answered},
-            "workload: workload 'tests.integration.api.test_api:Answered': TypeError",
+            "workload: tests.integration.api.test_api:Answered: TypeError",
         ),
-        ({"checkers": [register]}, "the plan: checkers.0: checker 'tests.integration.api"),
-        ({"rat": 5}, "the plan: rat: unknown key; did you mean 'rate'?"),
+        ({"checkers": [register]}, "the plan: checkers.0: tests.integration.api"),
+        ({"rat": 5}, "the plan: rat: unknown key: did you mean 'rate'?"),
         ({"nemesis": [{"fault": all_at_once, "nod": "n1"}]}, "did you mean 'node'"),
     ],
 )

@@ -18,12 +18,12 @@ from xml.etree import ElementTree as xml
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.base.exit_codes import worst_across, worst_within
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import AsWritten
-from weaklink.harness.runner.build import validate
+from weaklink.harness.runner.build import load_plan, validate
 from weaklink.harness.runner.plan_loader import Flags, load_all
 from weaklink.harness.runner.repro_command import program, replay_command, run_command
 from weaklink.systems import DATABASES
@@ -210,44 +210,49 @@ def test_bad_argument_is_named_and_exits_254(case: str, capsys: Output) -> None:
     assert not Path("results").exists()
 
 
+# The start of a plan, and its only issue as "line path code".
 NAMES = {
-    "system: toi": "p.yaml:1: system: unknown system 'toi': did you mean 'toy'?",
-    "system: '../x:y'": "p.yaml:1: system: unknown system '../x:y': one of ",
-    "system: {name: toy, bugg: x}": "p.yaml:1: system.bugg: ",
-    "system:\n  name: craq\n  apportioned: maybe": "p.yaml:3: system.apportioned: ",
-    "system: {name: craq, drift: true}": "p.yaml:1: system.drift: ",
-    "system: {name: craq, lease: [1s]}": "p.yaml:1: system.lease: ",
-    "system: {name: toy, bug: refuse-al}": "did you mean 'refuse-all'?",
-    "workload: registr": "workload: unknown workload 'registr': did you mean 'register'?",
-    "workload: {name: register, kees: 1}": "workload.kees: ",
-    f"workload: {{name: register, keys: {10**30}}}": "workload.keys: ",
-    "nemesis:\n  - kill\n  - partitio": "p.yaml:3: nemesis.1: unknown fault 'partitio'",
-    "nemesis: [{fault: kill, targts: one}]": "p.yaml:1: nemesis.0.targts: ",
-    "nemesis: [{fault: kill, targets: [n1, n9]}]": "nemesis.0.targets: there is no node 'n9': ",
-    "checkers: [stat]": "p.yaml:1: checkers.0: unknown checker 'stat': did you mean 'stats'?",
-    "driver_options: {latencyy: 1ms}": "driver_options.latencyy: unknown",
-    "driver_options: {latency: 1 parsec}": "p.yaml:1: driver_options.latency: ",
-    "expect:\n  linearizabl: valid": "p.yaml:2: expect.linearizabl: unknown checker",
-    "system: {name: raft, bugg: x}": "did you mean 'bug'?",
-    "system: {name: raft, bug: ''}": "system.bug: system 'raft': bug: no name is given: one of ",
-    "system: {name: raft, bug: [x]}": "system.bug: system 'raft': bug: unknown ['x']",
-    "workload: {name: lock, bug: queue-takes-any}": (
-        "workload.bug: workload 'lock': bug: queue-takes-any is no bug of this workload: "
-        "one of lock-other-names, lock-sync-first, lost-create-reply, no-fencing-token, "
-        "non-atomic-watch, watch-lowest\n"
-    ),
-    "workload: {name: counter, bug: no-fencing-token}": "is no bug of this workload: one of count",
-    "expect: {faults-applied: invalid}": "expect.faults-applied: whether",
+    "system: toi": "1 system unknown-name",
+    "system:\n  timeout: 1s\n  name: toi": "3 system.name unknown-name",
+    "system: '../x:y'": "1 system unknown-name",
+    "system: {name: toy, bugg: x}": "1 system.bugg unknown-key",
+    "system:\n  name: craq\n  apportioned: maybe": "3 system.apportioned wrong-type",
+    "system: {name: craq, drift: true}": "1 system.drift wrong-type",
+    "system: {name: craq, lease: [1s]}": "1 system.lease wrong-type",
+    "system: {name: toy, bug: refuse-al}": "1 system.bug invalid-value",
+    "workload: registr": "1 workload unknown-name",
+    "workload: {name: register, kees: 1}": "1 workload.kees unknown-key",
+    f"workload: {{name: register, keys: {10**30}}}": "1 workload.keys out-of-range",
+    "nemesis:\n  - kill\n  - partitio": "3 nemesis.1 unknown-name",
+    "nemesis: partitio": "1 nemesis unknown-name",
+    "nemesis:\n  fault: kill\n  targts: one": "3 nemesis.targts unknown-key",
+    "nemesis: [{fault: kill, targts: one}]": "1 nemesis.0.targts unknown-key",
+    "nemesis: [{fault: kill, targets: [n1, n9]}]": "1 nemesis.0.targets unknown-name",
+    "checkers: [stat]": "1 checkers.0 unknown-name",
+    "checkers: stat": "1 checkers unknown-name",
+    "driver_options: {latencyy: 1ms}": "1 driver_options.latencyy unknown-key",
+    "driver_options: {latency: 1 parsec}": "1 driver_options.latency invalid-value",
+    "expect:\n  linearizabl: valid": "2 expect.linearizabl unknown-name",
+    "system: {name: raft, bugg: x}": "1 system.bugg unknown-key",
+    "system: {name: raft, bug: ''}": "1 system.bug unknown-name",
+    "system: {name: raft, bug: [x]}": "1 system.bug unknown-name",
+    "workload: {name: lock, bug: queue-takes-any}": "1 workload.bug unsupported",
+    "workload: {name: counter, bug: no-fencing-token}": "1 workload.bug unsupported",
+    "expect: {faults-applied: invalid}": "1 expect.faults-applied invalid-value",
 }
 
 
 @pytest.mark.parametrize("text", NAMES)
-def test_unknown_name_is_named_with_its_line_and_the_nearest(text: str, capsys: Output) -> None:
+def test_invalid_component_is_reported_with_line_and_path(text: str, capsys: Output) -> None:
     base = {"system": "toy", "workload": "register"}
     rest = "\n".join(f"{key}: {name}" for key, name in base.items() if not text.startswith(key))
     Path("p.yaml").write_text(f"{text}\n{rest}\n")
+    with pytest.raises(PlanError) as raised:
+        load_plan(Path("p.yaml"))
+    (issue,) = raised.value.issues
+    assert f"{issue.location.line} {issue.path} {issue.code}" == NAMES[text]
     assert main(["validate", "p.yaml"]) == 254
-    assert NAMES[text] in capsys.readouterr().err
+    assert capsys.readouterr().err == f"{issue}\n"
 
 
 def test_all_mistakes_of_all_plans_come_at_once(capsys: Output) -> None:

@@ -16,7 +16,7 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.plugins import OF_CHECKOUT
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
-from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner import build, plan_loader, seeded_bugs
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 
@@ -101,7 +101,7 @@ def test_kept_run_with_a_planted_bug_is_judged_without_a_checkout() -> None:
     plan = load_plan(ROOT / "plans/demo/demo-craq.yaml")
     plan = replace(plan, system=replace(plan.system, options={"bug": "any"}))
     assert "linearizable" in build.checkers_again(plan, History([]))
-    assert build.planted_in(plan) == {}
+    assert seeded_bugs.bugs_in_plan(plan) == {}
 
 
 PLAN = """

@@ -16,7 +16,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.plugins import OLD_NAMES
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 
 RUN = DATA / "run_of_5af1fd2"
 
@@ -63,7 +63,7 @@ def test_a_folder_of_ones_own_may_have_an_old_name(folder: Path) -> None:
     (folder / "systems/__init__.py").write_text("")
     (folder / "mine_beside.py").write_text("from systems.nowhere import thing\n")
     with pytest.raises(UserError, match=r"No module named 'systems.nowhere'; PYTHONPATH says"):
-        build.system(SystemSpec("mine_beside:thing", 1, {}))
+        components.build_system(SystemSpec("mine_beside:thing", 1, {}))
 
 
 def test_rooms_cannot_be_imported_a_second_time_from_a_checkouts_root() -> None:

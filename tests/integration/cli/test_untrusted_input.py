@@ -114,7 +114,7 @@ def test_a_system_that_is_nowhere_is_named_with_its_line(
 ) -> None:
     Path("p.yaml").write_text(PLAN.replace("own_toy:Own", "nowhere:Own"))
     assert main(["run", "p.yaml"]) == 254
-    said = "p.yaml:3: system: system 'nowhere:Own': No module named 'nowhere'; "
+    said = "p.yaml:3: system: nowhere:Own: No module named 'nowhere'; "
     assert f"{said}PYTHONPATH says" in capsys.readouterr().err
     Path("nowhere.py").touch()  # where an installed program does not look
     elsewhere = [path for path in sys.path if path not in ("", ".", str(Path.cwd()))]
@@ -127,7 +127,7 @@ def test_a_run_calls_nothing_that_is_not_marked_as_a_system(capsys: Output) -> N
     Path("p.yaml").write_text(PLAN.replace("own_toy:Own", "subprocess:run"))
     assert main(["run", "p.yaml"]) == 254
     said = capsys.readouterr().err
-    assert said.startswith("p.yaml:3: system: system 'subprocess:run': ")
+    assert said.startswith("p.yaml:3: system: subprocess:run: ")
     assert "subprocess.py: run is not made for plans: put @for_plans" in said
 
 
@@ -319,7 +319,7 @@ def test_the_value_of_a_variable_is_in_no_file_and_on_no_terminal(
     monkeypatch.setenv("TOKEN", "0ther")
     assert main(["replay", str(run)]) == 254
     said = capsys.readouterr()
-    assert "system.password: system 'own_toy:Own': password: '${TOKEN}' is wrong" in said.err
+    assert "system: own_toy:Own: ValueError: password: '${TOKEN}' is wrong" in said.err
 
     monkeypatch.setenv("TOKEN", "br0ken")
     assert main(["run", "own"]) == 254

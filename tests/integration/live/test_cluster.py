@@ -42,11 +42,11 @@ class System(Echo):
 IMPORTED = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
-from weaklink.harness.runner.build import system
+from weaklink.harness.runner.components import build_system
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.systems import REGISTRY
 for name in REGISTRY:
-    system(SystemSpec(name, 3, {"bin": sys.executable} if name == "maelstrom" else {}))
+    build_system(SystemSpec(name, 3, {"bin": sys.executable} if name == "maelstrom" else {}))
 print(*sorted({name.split(".")[0] for name in sys.modules}))
 """
 

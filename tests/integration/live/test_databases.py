@@ -12,9 +12,10 @@ import pytest
 
 from tests.support.live.leaked_processes import processes
 from tests.support.live.slow_machine import observed
+from tests.support.options import plan_errors
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -245,9 +246,7 @@ def plan_of(**fields: Any) -> Plan:
 
 
 def test_database_cannot_be_simulated() -> None:
-    said = dict(build.validate(plan_of(driver=DriverMode.SIM)))["driver"]
-    assert said.startswith("'etcd' cannot be simulated, as ")
-    assert said.endswith(": `driver: live`")
+    assert ("driver", "unsupported") in plan_errors(plan_of(driver=DriverMode.SIM))
 
 
 def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
@@ -264,7 +263,7 @@ def test_database_is_cut_off_only_where_its_nodes_can_have_networks(
 
 def test_links_of_a_database_never_go_through_proxies() -> None:
     asked = plan_of(hosts="namespaces", driver_options={"network_backend": "proxy"})
-    assert [field for field, _ in build.validate(asked)] == ["driver_options.network_backend"]
+    assert [field for field, _ in plan_errors(asked)] == ["driver_options.network_backend"]
 
 
 def test_database_that_leaves_something_out_is_a_mistake_that_names_it(
@@ -273,12 +272,14 @@ def test_database_that_leaves_something_out_is_a_mistake_that_names_it(
     import tiny as module
 
     monkeypatch.delattr(module.Tiny, "supports")
-    missing = "system 'tiny:Tiny': Tiny has no supports"
-    assert build.validate(tiny, to_run=True) == [("system", missing)]
+    missing = "tiny:Tiny: Tiny has no supports"
+    with pytest.raises(PlanError, match=missing):
+        build.build_plan(tiny)
     module.Without = type("Without", (ExternalSystem,), {"name": "without"})
     plan = changed(tiny, system=Named("tiny:Without"))
-    (mistake,) = build.validate(plan, to_run=True)
-    assert mistake[0] == "system" and "launch" in mistake[1] and "open_client" in mistake[1]
+    with pytest.raises(PlanError, match=r"launch.*open_client") as raised:
+        build.build_plan(plan)
+    assert [(it.path, it.code) for it in raised.value.issues] == [("system", "plugin-failed")]
 
 
 def test_old_nats_server_is_told_nothing_that_it_does_not_know() -> None:

@@ -19,9 +19,10 @@ import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
 import weaklink.harness.drivers.live.hosts.agent
 from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 from weaklink.harness.contracts.driver import SystemSpec
 for system in sys.argv[1:]:
-    build.system(SystemSpec(system, 3, {}))
+    components.build_system(SystemSpec(system, 3, {}))
 places = {m.__file__ for m in sys.modules.values() if getattr(m, "__file__", None)}
 assert not any("site-packages" in place for place in places), places
 """

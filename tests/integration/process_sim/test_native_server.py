@@ -14,6 +14,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from tests.support.options import plan_errors
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -104,14 +105,12 @@ def plan(**fields: object) -> Plan:
 
 @pytest.mark.parametrize("name", ["etcd", "postgres", "redis", "galera"])
 def test_databases_that_connect_to_others_are_refused(name: str) -> None:
-    said = dict(build.validate(plan(system=Named(name), nodes=2)))
-    assert said["driver"].startswith(f"{name!r} cannot be simulated")
-    assert said["driver"].endswith("`driver: live`")
+    assert ("driver", "unsupported") in plan_errors(plan(system=Named(name), nodes=2))
 
 
 @pytest.mark.parametrize("name", ["postgres", "redis", "valkey"])
 def test_a_single_one_may_stand_beside(name: str) -> None:
-    assert "driver" not in dict(build.validate(plan(system=Named(name), nodes=1)))
+    assert "driver" not in dict(plan_errors(plan(system=Named(name), nodes=1)))
 
 
 @pytest.mark.real
@@ -204,7 +203,7 @@ time_limit: 2s
 @pytest.mark.needs("system: postgres")
 def test_statements_of_postgresql_overlap_and_do_so_again(tmp_path: Path) -> None:
     (tmp_path / "races.yaml").write_text(RACES)
-    races = build.load_plan(tmp_path / "races.yaml", to_run=True)
+    races = build.load_built_plan(tmp_path / "races.yaml").plan
 
     def run(seed: int, results: str) -> RunResult:
         now = datetime.now(UTC)

@@ -73,7 +73,7 @@ def store(first: str = "", each: str = "", system: Any = None, **more: Any) -> P
         "thresholds": {"min_ok_ops_during_faults": 0},
     }
     Path("plan.yaml").write_text(yaml.safe_dump({**plan, **more}))
-    return build.load_plan(Path("plan.yaml"), to_run=True)
+    return build.load_built_plan(Path("plan.yaml")).plan
 
 
 def run(
@@ -196,4 +196,4 @@ def test_a_secret_is_given_again_and_in_no_record(monkeypatch: pytest.MonkeyPatc
     assert not [f for f in came.folder.rglob("*") if f.is_file() and b"s3cret" in f.read_bytes()]
     monkeypatch.delenv("TOKEN")
     with pytest.raises(PlanError, match="TOKEN"):
-        build.load_plan(came.folder / "plan.yaml", to_run=True)
+        build.load_built_plan(came.folder / "plan.yaml")

@@ -75,7 +75,7 @@ def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
         "recovery_time": "0s",
         "thresholds": {"min_ok_ops_during_faults": 0},
     }
-    return build.load_plan(plan, to_run=True)
+    return build.load_built_plan(plan).plan
 
 
 def run(plan: Plan) -> tuple[RunResult, History]:

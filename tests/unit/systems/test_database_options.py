@@ -13,14 +13,14 @@ from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.contracts.system import everyone
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, components, plan_info
 from weaklink.systems import DATABASES
 
 BUILT_IN = sorted(DATABASES.keys() - {"program", "services"})
 
 
 def create(name: str, **options: Any) -> ExternalSystem:
-    system = build.system(SystemSpec(name, 3, options))
+    system = components.build_system(SystemSpec(name, 3, options))
     assert isinstance(system, ExternalSystem)
     return system
 
@@ -81,6 +81,6 @@ def test_old_name_of_the_etcd_lock_timeout_still_works() -> None:
     system = {"name": "etcd", "patience": "15s"}
     with pytest.warns(PlanDeprecationWarning):
         plan = build.load_plan({"system": system, "workload": "register", "driver": "live"})
-    etcd = build.system_of(plan)
+    etcd = plan_info.system_of(plan)
     assert isinstance(etcd, ExternalSystem)
     assert etcd.client_settings.operation_timeouts["lock"] == 15 * SECOND

@@ -12,7 +12,8 @@ from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.fuzz import drawn
-from weaklink.harness.runner.build import load_plan, system_of
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_info import system_of
 from weaklink.systems import DATABASES
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,

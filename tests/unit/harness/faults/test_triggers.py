@@ -16,7 +16,7 @@ from weaklink.harness.fuzz.shrinker import explicit
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, plan_info
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
@@ -28,7 +28,7 @@ MEMBER = {"fault": "membership", "targets": "follower", "at": "600ms", "duration
 
 def plan(*faults: dict[str, Any], **more: Any) -> Plan:
     given = {"system": RAFT, "workload": "register", "time_limit": "2s", "recovery_time": "1s"}
-    loaded = build.load_plan({**given, "rate": 40, "nemesis": list(faults), **more}, to_run=True)
+    loaded = build.load_built_plan({**given, "rate": 40, "nemesis": list(faults), **more}).plan
     return replace(loaded, thresholds=NO_THRESHOLDS)
 
 
@@ -114,7 +114,7 @@ def test_a_wrong_moment_is_one_clear_error(options, words):
 @pytest.mark.parametrize("system", ["toy", "raft", "zookeeper", "craq", "etcd", "program"])
 def test_every_moment_worth_drawing_may_stand_in_a_plan(system):
     base = build.load_plan(PROGRAM) if system == "program" else plan(system=system, driver="live")
-    worth = moments_of(build.system_of(base))
+    worth = moments_of(plan_info.system_of(base))
     fault = replace(base.workload, name="kill", options={"trigger": worth, "duration": "1s"})
     assert not build.validate(replace(base, nemesis=(fault,)))
 

@@ -16,8 +16,9 @@ from weaklink.harness.contracts.system import for_plans
 from weaklink.harness.fuzz import boundary_values, drawn, drawn_settings
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.tunables import times_in
-from weaklink.harness.runner import build
-from weaklink.harness.runner.build import load_plan, settings_of
+from weaklink.harness.runner import components, plan_info
+from weaklink.harness.runner.build import load_built_plan, load_plan
+from weaklink.harness.runner.plan_info import settings_of
 from weaklink.systems.toy import Toy
 
 CLIENT = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}}
@@ -31,7 +32,7 @@ STORE = {
 
 def plan_of(system: Any, **more: Any) -> Plan:
     given = {"name": "x", "system": system, "workload": "register", "driver": "live", **more}
-    return load_plan(given, to_run=True)
+    return load_built_plan(given).plan
 
 
 def test_a_programs_settings_are_in_its_command_environment_and_files() -> None:
@@ -46,7 +47,7 @@ def test_a_programs_settings_are_in_its_command_environment_and_files() -> None:
 
 def test_tune_changes_a_setting_where_it_is_written_and_nothing_else() -> None:
     tune = {"--lease-ms": 610, "maxBatch": 2, "PING_MS": 101}
-    options = build.spec(plan_of(STORE, overrides=tune)).options
+    options = components.system_spec(plan_of(STORE, overrides=tune)).options
     assert options["command"] == [word.replace("600", "610") for word in STORE["command"]]
     assert options["environment"] == {"PING_MS": "101", "SNAPSHOT_DIR": "7days"}
     assert options["files"] == {
@@ -65,7 +66,7 @@ def test_services_and_databases_have_settings_too() -> None:
     small = next(
         one for seed in range(1, 20) if "api replicas" in (one := drawn([plan], seed)).overrides
     )
-    assert build.system_of(small).services == {"db": ("db1", "db2"), "api": ("api1", "api2")}  # type: ignore[attr-defined]
+    assert plan_info.system_of(small).services == {"db": ("db1", "db2"), "api": ("api1", "api2")}  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize(
@@ -161,7 +162,9 @@ def test_settings_are_found_in_json_yaml_and_toml() -> None:
     }
     tune = {"snapshot_every": 1, "batch": 2, "compact_after": 3}
     assert set(drawn_settings(plan_of(program(files=files)))) == {*tune, "checkpoint"}
-    assert build.spec(plan_of(program(files=files), overrides=tune)).options["files"] == {
+    assert components.system_spec(plan_of(program(files=files), overrides=tune)).options[
+        "files"
+    ] == {
         "a.json": '{"snapshot_every": 1, "batches": "10,20"}',
         "a.yaml": "log: {batch: 2, sync: true}",
         "a.toml": "[log]\ncompact_after = 3\ncheckpoint = 20_000",
@@ -170,11 +173,11 @@ def test_settings_are_found_in_json_yaml_and_toml() -> None:
 
 def test_a_number_in_a_command_needs_no_quotes() -> None:
     plan = plan_of(program("--batch", 64), overrides={"--batch": 2})
-    assert build.spec(plan).options["command"][-2:] == ["--batch", "2"]
+    assert components.system_spec(plan).options["command"][-2:] == ["--batch", "2"]
 
 
 def test_a_time_can_be_tuned_to_a_number_of_seconds() -> None:
-    assert build.spec(plan_of("raft", overrides={"timeout": 2})).options["timeout"] == 2
+    assert components.system_spec(plan_of("raft", overrides={"timeout": 2})).options["timeout"] == 2
 
 
 def test_thresholds_keep_their_order_and_a_time_stays_a_time() -> None:

@@ -35,7 +35,7 @@ def test_each_seed_is_another_plan_that_can_be_written_and_read(
         assert not validate(plan) and plan.nemesis
         (tmp_path / "plan.yaml").write_text(dump_plan(plan))
         again = load_plan(tmp_path / "plan.yaml")
-        assert (again.nemesis, again.workload, again.options) == (
+        assert (again.nemesis, again.workload, again.driver_options) == (
             plan.nemesis,
             plan.workload,
             plan.driver_options,

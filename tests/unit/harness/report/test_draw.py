@@ -30,7 +30,7 @@ from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.report.html.run_page import summary
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.plots.swimlanes import index_calls
-from weaklink.harness.runner.build import describe_system
+from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.store.run_result import Judged, judge
 
 pytestmark = pytest.mark.xdist_group("drawn")  # the run is drawn once

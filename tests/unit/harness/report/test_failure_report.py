@@ -25,7 +25,8 @@ from weaklink.harness.history.op import NEMESIS, Op, seen
 from weaklink.harness.plan.schema import Named, Plan, dump_plan
 from weaklink.harness.report import failure_report
 from weaklink.harness.report.failure_report import Brief, NodeState, Shrinking
-from weaklink.harness.runner.build import describe_system, load_plan
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.harness.store.run_result import judge
 

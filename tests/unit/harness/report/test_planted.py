@@ -5,7 +5,7 @@ from __future__ import annotations
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.report.warnings import planted
-from weaklink.harness.runner.build import describe_system
+from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.store.run_result import Judged
 
 

@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.fakes.perfect_store import play
+from tests.support.options import plan_errors
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.rng import stream
@@ -24,7 +25,7 @@ from weaklink.harness.contracts.service_time import Costs
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.plan.schema import Named, Plan
-from weaklink.harness.runner import build, validation
+from weaklink.harness.runner import build, components, plan_info, validation
 from weaklink.harness.runner.plan_loader import Flags
 from weaklink.nemesis import REGISTRY as FAULTS
 from weaklink.systems.toy import Toy
@@ -50,92 +51,69 @@ def test_clients_work_until_the_time_limit_also_where_the_faults_end_before(driv
 
 def test_workload_that_the_system_cannot_do_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Toy, "supports", frozenset({"read", "write"}))
-    assert build.validate(plan("toy", workload="cas-register")) == [
-        ("workload", "'toy' cannot do cas: it supports read, write")
-    ]
-    assert build.validate(plan("toy", workload="register")) == []
+    assert plan_errors(plan("toy", workload="cas-register")) == [("workload", "unsupported")]
+    assert plan_errors(plan("toy", workload="register")) == []
 
 
 def test_fault_that_the_system_cannot_do_is_refused() -> None:
-    cannot = "'toy' cannot do add-node, remove-node, which"
-    assert build.validate(plan("toy", fault="membership")) == [
-        ("nemesis.0", f"{cannot} membership needs")
-    ]
-    assert build.validate(plan("toy", fault="kill", wipe=True)) == [
-        ("nemesis.0", f"{cannot} kill needs")
-    ]
-    assert build.validate(plan("toy", fault="kill")) == []
-    assert build.validate(plan("raft", fault="membership")) == []
+    assert plan_errors(plan("toy", fault="membership")) == [("nemesis.0", "unsupported")]
+    assert plan_errors(plan("toy", fault="kill", wipe=True)) == [("nemesis.0", "unsupported")]
+    assert plan_errors(plan("toy", fault="kill")) == []
+    assert plan_errors(plan("raft", fault="membership")) == []
 
 
 def test_move_where_there_are_too_few_chains_is_told_how_many_it_takes() -> None:
-    assert build.validate(plan(fault="move-shards")) == [
-        (
-            "nemesis.0",
-            "'craq' cannot do begin-move, move-range, which move-shards needs: that takes "
-            "`chains: 2` or more",
-        )
-    ]
+    (error,) = build.validate(plan(fault="move-shards"))
+    assert (error.path, error.code) == (("nemesis", 0), "unsupported")
+    assert "chains: 2" in error.message
     two = Named("craq", {"chains": 2})
-    assert build.validate(replace(plan(fault="move-shards", shards=3), system=two)) == [
-        ("nemesis.0.shards", "3 are asked for, but 'craq' has 2 here")
+    assert plan_errors(replace(plan(fault="move-shards", shards=3), system=two)) == [
+        ("nemesis.0.shards", "conflict")
     ]
-    assert build.validate(replace(plan(fault="move-shards", shards=2), system=two)) == []
-    assert build.validate(replace(plan(fault="move-shards"), system=two)) == []
+    assert plan_errors(replace(plan(fault="move-shards", shards=2), system=two)) == []
+    assert plan_errors(replace(plan(fault="move-shards"), system=two)) == []
 
 
 def test_option_of_the_workload_that_the_system_is_given_otherwise_is_refused() -> None:
     def wrong(system: dict[str, Any], **workload: Any) -> list[tuple[str, str]]:
         made = replace(plan(), system=Named("craq", system), workload=Named("kv", workload))
-        return build.validate(made)
+        return plan_errors(made)
 
     asked = {"read_mode": "bounded", "bound": "500ms"}
     assert wrong({}, **asked) == wrong(asked, **asked) == wrong({"bound": "500ms"}, **asked) == []
-    assert wrong({"bound": "2s"}, **asked) == [
-        ("workload.bound", "'500ms', but system.bound is '2s': give it once")
-    ]
+    assert wrong({"bound": "2s"}, **asked) == [("workload.bound", "conflict")]
     assert [field for field, _ in wrong({}, bound="500ms")] == ["workload.bound"]
     assert [field for field, _ in wrong(asked, bound="500ms")] == ["workload.bound"]
 
 
 def test_fault_that_the_driver_cannot_do_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SimDriver, "supported_actions", frozenset({Cut, Mend}))
-    assert build.validate(plan(fault="kill")) == [
-        ("nemesis.0", "the sim driver cannot do kill (Kill, Start)")
-    ]
-    assert build.validate(plan(fault="partition")) == []
+    assert plan_errors(plan(fault="kill")) == [("nemesis.0", "unsupported")]
+    assert plan_errors(plan(fault="partition")) == []
 
 
 def test_role_that_no_node_of_the_system_has_is_refused() -> None:
-    assert build.validate(plan("raft", fault="kill", targets=["leader", "head"])) == [
-        ("nemesis.0.targets", "'raft' has no head; its roles: follower, leader")
+    assert plan_errors(plan("raft", fault="kill", targets=["leader", "head"])) == [
+        ("nemesis.0.targets", "unknown-name")
     ]
-    assert build.validate(plan(fault="kill", targets="head")) == []
+    assert plan_errors(plan(fault="kill", targets="head")) == []
 
 
 def test_cost_of_a_message_that_the_system_does_not_have_is_refused() -> None:
     def wrong(system: str, **costs: Any) -> list[tuple[str, str]]:
-        return build.validate(replace(plan(system), service_times=Costs(**costs)))
+        return plan_errors(replace(plan(system), service_times=Costs(**costs)))
 
-    known = "adopted, beat, reply, request, request/cas, request/read, request/write, state, write"
     assert wrong("toy", receive={"zzz": 1}, nodes={"n9": 2.0}) == [
-        ("service_times.zzz", f"'toy' has no such message: Known: {known}, written"),
-        ("service_times.nodes.n9", "there is no node 'n9': one of n1, n2, n3"),
+        ("service_times.zzz", "unknown-name"),
+        ("service_times.nodes.n9", "unknown-name"),
     ]
     assert wrong("toy", receive={"request/raed": 1}, send={"reply": 1}) == [
-        (
-            "service_times.request/raed",
-            "'toy' has no such message: did you mean 'request/read'? Known: request/read, "
-            "request/write, request/cas, request, adopted, beat, reply, state, write, written",
-        )
+        ("service_times.request/raed", "unknown-name")
     ]
-    said = wrong("craq", receive={"updat": 1})[0][1]
-    assert said.startswith("'craq' has no such message: did you mean 'update'? Known: update, ")
-    assert said.count(",") == 11 and " more" in said
-    assert "getdata" not in said  # of the service inside it, whose messages come last
-    assert wrong("toy", nodes={"n1": 2.0}) == [
-        ("service_times.nodes", "no message has a cost that could be multiplied")
-    ]
+    (error,) = build.validate(replace(plan(), service_times=Costs({"updat": 1})))
+    assert "'update'" in error.message
+    assert "getdata" not in error.message  # The messages of the inner service come last.
+    assert wrong("toy", nodes={"n1": 2.0}) == [("service_times.nodes", "conflict")]
     assert wrong("craq", receive={"request/read": 1, "Request/getdata": 1, "append": 1}) == []
     assert wrong("zookeeper", receive={"request/getdata": 1, "forward/multi": 1}) == []
     assert wrong("raft", receive={"write/put": 1, "appended": 1}, send={"append": 1}) == []
@@ -143,10 +121,8 @@ def test_cost_of_a_message_that_the_system_does_not_have_is_refused() -> None:
 
 def test_simulator_has_no_hosts() -> None:
     asked = replace(plan("toy"), hosts="namespaces")
-    assert build.validate(asked) == [
-        ("hosts", "the simulator has no hosts: it takes `driver: live` (--driver live)")
-    ]
-    assert build.validate(replace(asked, driver=DriverMode.LIVE)) == []
+    assert plan_errors(asked) == [("hosts", "unsupported")]
+    assert plan_errors(replace(asked, driver=DriverMode.LIVE)) == []
 
 
 def test_packet_filter_needs_addresses() -> None:
@@ -157,14 +133,14 @@ def test_packet_filter_needs_addresses() -> None:
         driver_options={"network_backend": "nft"},
         nemesis=faults,
     )
-    assert [field for field, _ in build.validate(asked)] == ["driver_options.network_backend"]
-    assert build.validate(replace(asked, hosts="namespaces")) == []  # the hosts may have netem
-    assert build.validate(replace(asked, hosts="namespaces", driver_options={})) == []
+    assert [field for field, _ in plan_errors(asked)] == ["driver_options.network_backend"]
+    assert plan_errors(replace(asked, hosts="namespaces")) == []  # the hosts may have netem
+    assert plan_errors(replace(asked, hosts="namespaces", driver_options={})) == []
 
 
 def test_live_run_has_no_costs() -> None:
     asked = replace(plan("toy"), driver=DriverMode.LIVE, service_times=Costs({"request": 1}))
-    assert [field for field, _ in build.validate(asked)] == ["service_times"]
+    assert [field for field, _ in plan_errors(asked)] == ["service_times"]
 
 
 def test_administrator_gets_the_client_without_the_workloads_own() -> None:
@@ -176,7 +152,7 @@ def test_administrator_gets_the_client_without_the_workloads_own() -> None:
     setup = Setup(
         SystemSpec("toy", 3),
         bare,
-        build.no_nemesis(),
+        components.no_nemesis(),
         0,
         1,
         wrap_client=load.for_system(bare.supports).wrap,
@@ -188,26 +164,25 @@ def test_administrator_gets_the_client_without_the_workloads_own() -> None:
 def test_an_expectation_of_a_check_that_is_not_made_is_a_mistake() -> None:
     """It would come out as expected whatever the system did."""
     invalid = replace(plan(), expect={"transactions": "invalid"})
-    (mistake,) = build.validate(invalid)
-    assert mistake[0] == "expect.transactions" and "no such check is made here" in mistake[1]
-    assert build.validate(replace(invalid, checkers=("transactions",))) == []
+    assert plan_errors(invalid) == [("expect.transactions", "unknown-name")]
+    assert plan_errors(replace(invalid, checkers=("transactions",))) == []
 
 
 def test_of_two_nodes_none_is_expendable() -> None:
     for fault in ("kill", "partition"):
         of_two = replace(plan(fault=fault, targets="quorum-safe"), nodes=2)
-        why = "`quorum-safe` requires at least 3 nodes"
-        assert build.validate(of_two) == [("nemesis.0.targets", why)]
-        assert build.validate(replace(of_two, nodes=3)) == []
+        assert plan_errors(of_two) == [("nemesis.0.targets", "conflict")]
+        assert plan_errors(replace(of_two, nodes=3)) == []
 
 
 def test_a_partition_that_cuts_nothing_is_a_mistake() -> None:
     for targets in ("all", ["n1", "n2", "n3"], {"n1": []}):
-        (mistake,) = build.validate(plan("toy", fault="partition", targets=targets))
-        assert mistake[0] == "nemesis.0.targets" and "cuts nothing" in mistake[1]
+        assert plan_errors(plan("toy", fault="partition", targets=targets)) == [
+            ("nemesis.0.targets", "conflict")
+        ]
     for target in ("one", "primaries", "leader", "majorities-ring", "bridge", {"n1": ["n2"]}):
-        assert build.validate(plan("toy", fault="partition", targets=target)) in ([], [
-            ("nemesis.0.targets", "'toy' has no leader; its roles: none")])  # fmt: skip
+        assert plan_errors(plan("toy", fault="partition", targets=target)) in ([], [
+            ("nemesis.0.targets", "unknown-name")])  # fmt: skip
 
 
 GET = {"http": {"read": {"get": "/"}}}
@@ -223,7 +198,7 @@ GET = {"http": {"read": {"get": "/"}}}
     ],
 )
 def test_a_program_is_called_by_its_own_name(system: Named, name: str) -> None:
-    assert build.system_name(Plan("x", system, Named("cas-register"))) == name
+    assert plan_info.system_name(Plan("x", system, Named("cas-register"))) == name
 
 
 @pytest.mark.parametrize(
@@ -239,8 +214,8 @@ def test_requests_that_do_not_fit_the_workload_are_refused(
 ) -> None:
     client = {"http": {f: {"post": f"/{path}"} for f, path in asked.items()}}
     program = Named("program", {"command": ["kvd", "{client}"], "client": client})
-    mistakes = build.validate(Plan("x", program, Named(workload), driver=DriverMode.LIVE))
-    assert [field for field, what in mistakes if wrong in what] == ["workload"], mistakes
+    errors = build.validate(Plan("x", program, Named(workload), driver=DriverMode.LIVE))
+    assert [error.path for error in errors if wrong in error.message] == [("workload",)], errors
 
 
 def test_a_system_that_takes_any_option_is_given_each(
@@ -255,7 +230,7 @@ class Open(Toy):
         self.options = options
 """)
     monkeypatch.syspath_prepend(str(tmp_path))
-    built: Any = build.system(SystemSpec("open_toy:Open", 2, {"colour": "red"}))
+    built: Any = components.build_system(SystemSpec("open_toy:Open", 2, {"colour": "red"}))
     assert built.options == {"colour": "red"}
 
 
@@ -303,7 +278,7 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return wraps(make)(lambda *given: (log.append(what), make(*given))[1])
 
     monkeypatch.setitem(FAULTS, "pause", noting("fault", FAULTS["pause"]))
-    monkeypatch.setattr(validation, "of_fault", noting("validated", validation.of_fault))
+    monkeypatch.setattr(validation, "check_fault", noting("validated", validation.check_fault))
     return log
 
 
@@ -317,14 +292,16 @@ def test_plan_that_is_not_to_run_builds_nothing_of_the_users_own(built: list[str
     assert built == ["fault"]
 
 
-def test_no_two_runs_share_parts(built: list[str]) -> None:
-    loaded = build.load_plan(Path("counted.yaml"), to_run=True)
-    for again in (replace(loaded, seed=1), pickle.loads(pickle.dumps(loaded)), loaded, loaded):
-        build.test(again)
-    assert built == 4 * PARTS
+def test_only_a_built_plan_reuses_its_components(built: list[str]) -> None:
+    loaded = build.load_built_plan(Path("counted.yaml"))
+    assert build.test(loaded).setup.system is loaded.system
+    assert built == PARTS
+    for plan in (replace(loaded.plan, seed=1), pickle.loads(pickle.dumps(loaded.plan))):
+        assert build.test(plan).setup.system is not loaded.system
+    assert built == 3 * PARTS
 
 
 def test_plan_that_was_changed_after_loading_is_validated_again(built: list[str]) -> None:
-    loaded = build.load_plan(Path("counted.yaml"), to_run=True)
-    with pytest.raises(PlanError, match="hosts: the simulator has no hosts"):
+    loaded = build.load_built_plan(Path("counted.yaml")).plan
+    with pytest.raises(PlanError, match="hosts: "):
         build.test(replace(loaded, hosts="namespaces"))

@@ -17,7 +17,7 @@ from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.assertions import Assertion, assertion_in
 from weaklink.harness.plan.schema import Logs, dump_plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, components, plan_info
 from weaklink.harness.runner.log_monitor import SMALL, Listener, logged
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
@@ -186,7 +186,9 @@ def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_p
     file.write_text(dump_plan(build.load_plan(file)))  # as a run keeps it
     rules = build.test(build.load_plan(file, ["driver=live"])).logs
     known = (
-        build.system_of(build.load_plan(file)).service_of("db1").node_settings.fatal_log_patterns
+        plan_info.system_of(build.load_plan(file))
+        .service_of("db1")
+        .node_settings.fatal_log_patterns
     )  # type: ignore[attr-defined]
     more = {
         "api1": ("api",),
@@ -272,7 +274,7 @@ def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
 
 def test_each_service_has_a_leader_of_its_own() -> None:
     services = {"a": "postgres", "b": "postgres"}
-    system = build.system(SystemSpec("services", 2, {"services": services}))
+    system = components.build_system(SystemSpec("services", 2, {"services": services}))
     roles = [asyncio.run(system.role(NodeAddress(node, "", {}))) for node in ("a1", "b1")]  # type: ignore[attr-defined]
     assert roles == [Role("leader", 1, 0), Role("leader", 1, 1)]
 

@@ -8,11 +8,12 @@ from types import ModuleType
 import pytest
 from msgspec.structs import replace
 
+from tests.support.options import plan_errors
 from weaklink import systems, workloads
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.workload import CORRECT, Variant
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.systems.zookeeper.system import ZooKeeper
@@ -37,14 +38,14 @@ def planted(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.usefixtures("planted")
 def test_a_bug_of_the_system_is_planted_by_its_name() -> None:
     options = {"timeout": "3s", "bug": "slower"}
-    built = build.system(SystemSpec("zookeeper", 3, options))
+    built = components.build_system(SystemSpec("zookeeper", 3, options))
     assert isinstance(built, ZooKeeper) and built.timeout == 6_000_000_000
 
 
 @pytest.mark.usefixtures("planted")
 def test_a_bug_that_is_not_there_is_refused_with_the_nearest_name() -> None:
     with pytest.raises(UserError, match="bug: unknown 'slowr': did you mean 'slower'"):
-        build.system(SystemSpec("zookeeper", 3, {"bug": "slowr"}))
+        components.build_system(SystemSpec("zookeeper", 3, {"bug": "slowr"}))
     with pytest.raises(PlanError, match=r"workload.*bug: unknown 'slowr'"):
         load_plan(bundled_plan("zookeeper-sync-reads"), ["workload.bug=slowr"])
 
@@ -54,6 +55,4 @@ def test_concurrency_that_leaves_half_a_client_is_refused() -> None:
     plan = replace(plan, concurrency=10, workload=replace(plan.workload, name="tree", options={}))
     options = {"pipeline": 4}
     plan = replace(plan, workload=replace(plan.workload, options=options))
-    assert ("concurrency", "10 is no multiple of the workload's pipeline, 4") in build.validate(
-        plan
-    )
+    assert ("concurrency", "conflict") in plan_errors(plan)

@@ -11,14 +11,15 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.state_machine import dump_of
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
-from weaklink.harness.runner.build import dialect, system
+from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.shell_dialects import shell_dialect
 from weaklink.harness.shell.command_set import Dialect, Request
 from weaklink.systems import DATABASES, REGISTRY, SHELLS
 
 
 def spoken(name: str, **options: Any) -> Dialect:
-    made = dialect(name)
-    made.prepare(system(SystemSpec(name, 3, options)))
+    made = shell_dialect(name)
+    made.prepare(build_system(SystemSpec(name, 3, options)))
     return made
 
 
@@ -31,7 +32,7 @@ def test_system_offers_only_what_it_supports(name: str) -> None:
     options = {"bin": "./node"} if name == "maelstrom" else {}
     offered = words(spoken(name, **options))
     assert offered
-    assert offered <= system(SystemSpec(name, 3, options)).supports
+    assert offered <= build_system(SystemSpec(name, 3, options)).supports
 
 
 def test_program_may_have_operations_of_any_name() -> None:

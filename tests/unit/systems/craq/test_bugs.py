@@ -11,7 +11,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.workload import CORRECT
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
 from weaklink.systems.craq.cluster_config import Config
@@ -21,7 +21,7 @@ from weaklink.systems.craq.message import Ack, Reply, Update
 @pytest.mark.parametrize("name", list(VARIANTS))
 def test_variant_makes_every_node_and_names_plans_that_are_there(name: str) -> None:
     variant = VARIANTS[name]
-    system = build.system(SystemSpec("craq", 3, {**variant.options, "bug": name}))
+    system = components.build_system(SystemSpec("craq", 3, {**variant.options, "bug": name}))
     for me in (*system.nodes, *system.managers):
         assert system.node(me, stream(1, me)) is not None
     for plan in variant.plans:
@@ -32,7 +32,7 @@ def test_variant_makes_every_node_and_names_plans_that_are_there(name: str) -> N
 def test_bug_of_elected_managers_needs_some() -> None:
     alone = {"ensemble": 0, "managers": 1, "bug": "two-configs-one-epoch"}
     with pytest.raises(UserError, match="ensemble"):
-        build.system(SystemSpec("craq", 3, alone))
+        components.build_system(SystemSpec("craq", 3, alone))
 
 
 def test_hole_in_a_log_changes_nothing_and_answers_nobody() -> None:

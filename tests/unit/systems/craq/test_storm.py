@@ -30,7 +30,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.workload import CORRECT
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, invoke
-from weaklink.harness.runner.build import system as build
+from weaklink.harness.runner.components import build_system
 from weaklink.systems.craq.cluster_config import SLOTS
 
 ROLES = ("head", "middle", "tail", "manager")
@@ -98,7 +98,7 @@ def chain_storm(
     """One storm, five seconds in which all is well again, and a read of every key through every
     node."""
     spec = SystemSpec(system, nodes, options)
-    made = build(spec)
+    made = build_system(spec)
     finals = [invoke("read", key=key, node=node) for key in KEYS for node in made.nodes]
     storm = Storm(
         made, register_op(len(KEYS)), stream(seed, "storm"), clients=clients, lasts=lasts,

@@ -11,7 +11,7 @@ from weaklink import CasRegister, check
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.runner.build import system as build
+from weaklink.harness.runner.components import build_system
 
 NODES = (3, 3, 5, 4, 2, 1)
 
@@ -75,6 +75,6 @@ def test_bad_options_are_refused() -> None:
     from weaklink.harness.base.errors import UserError
 
     with pytest.raises(UserError, match="not a duration"):
-        build(SystemSpec("raft", 3, {"timeout": "5 parsecs"}))
+        build_system(SystemSpec("raft", 3, {"timeout": "5 parsecs"}))
     with pytest.raises(UserError, match="speed"):
-        build(SystemSpec("raft", 3, {"speed": 1}))
+        build_system(SystemSpec("raft", 3, {"speed": 1}))

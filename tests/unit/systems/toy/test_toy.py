@@ -19,7 +19,7 @@ from weaklink.harness.contracts.nemesis import Action, Cut, View
 from weaklink.harness.contracts.state_machine import Persist, Send
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import FAIL, INVOKE, OK, invoke
-from weaklink.harness.runner.build import system as build
+from weaklink.harness.runner.components import build_system
 from weaklink.systems.toy import Adopted, Beat, Node, Reply, Request, State, Write, Written
 
 
@@ -38,7 +38,7 @@ class Apart(Weather):
 
 def play(nodes: int, seed: int, kind: str, **options: Any) -> Run:
     spec = SystemSpec("toy", nodes, options)
-    system = build(spec)
+    system = build_system(spec)
     finals = [invoke("read", key=k, node=n) for k in range(3) for n in system.nodes]
     storm = Storm(
         system, register_op(3), stream(seed, "storm"), clients=6, lasts=3 * SECOND,
@@ -98,7 +98,7 @@ def test_refusing_variant_does_nothing_at_all() -> None:
 @pytest.mark.parametrize(("nodes", "options"), [(0, {}), (2, {"bug": "refuse-al"})])
 def test_bad_options_are_refused(nodes: int, options: dict[str, Any]) -> None:
     with pytest.raises(UserError, match="system 'toy'"):
-        build(SystemSpec("toy", nodes, options))
+        build_system(SystemSpec("toy", nodes, options))
 
 
 def test_write_survives_a_restart() -> None:

@@ -12,7 +12,7 @@ from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import Cut, Mend
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import Op, fail, info, invoke, ok, seen
-from weaklink.harness.runner import build
+from weaklink.harness.runner import components
 from weaklink.harness.shell.command_set import CONNECT, GIVEN_UP, Request, Touch
 from weaklink.harness.testing.scenario import Act, Do, Rest, tell
 from weaklink.systems.zookeeper.shell import Shell
@@ -155,7 +155,7 @@ def test_refusal_names_what_was_asked_for(words: str, error: Any, said: str) -> 
 
 def test_session_that_only_its_client_has_left_is_not_called_closed() -> None:
     shell = Shell()
-    shell.prepare(build.system(SystemSpec("zookeeper", 3, {"session_timeout": "3s"})))
+    shell.prepare(components.build_system(SystemSpec("zookeeper", 3, {"session_timeout": "3s"})))
     left = seen("session", GIVEN_UP, session="0x1", node="n1", position=1)
     assert shell.event(left) == (
         "session 0x1 was given up by your client; the servers keep it, and its ephemeral znodes, "
@@ -195,7 +195,7 @@ def test_reads_and_writes_meet_in_the_same_words() -> None:
 def story_in_simulator(story: Any) -> list[Op]:
     """Three clients that two threads share each, at n1, n2 and n3."""
     spec = SystemSpec("zookeeper", 3, SHELL.options)
-    system = SHELL.prepare(build.system(spec))
+    system = SHELL.prepare(components.build_system(spec))
     return tell(SimDriver(), story, system=system, concurrency=6, pipeline=2).ops
 
 
@@ -275,7 +275,7 @@ def test_node_that_is_behind_does_not_get_the_session_back() -> None:
 
 def test_planted_bug_stays_in_clients_for_people() -> None:
     for name in ("read-passes-own-write", "session-moves-back", "sync-local"):
-        system: Any = build.system(SystemSpec("zookeeper", 3, {"bug": name}))
+        system: Any = components.build_system(SystemSpec("zookeeper", 3, {"bug": name}))
         plain = system.client_type
         prepared: Any = SHELL.prepare(system)
         assert issubclass(prepared.client_type, plain)

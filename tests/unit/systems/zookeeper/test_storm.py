@@ -24,7 +24,7 @@ from weaklink.harness.contracts.nemesis import Action, Cut, View
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, WATCH, Op, invoke
-from weaklink.harness.runner.build import system as build
+from weaklink.harness.runner.components import build_system
 
 NODES = (3, 3, 5, 4, 2, 1)
 
@@ -257,4 +257,4 @@ def test_natives_work_on_a_tree() -> None:
 
 def test_unknown_read_mode_is_refused() -> None:
     with pytest.raises(UserError, match="read_mode: expected plain or sync, got 'stale'"):
-        build(SystemSpec("zookeeper", 3, {"read_mode": "stale"}))
+        build_system(SystemSpec("zookeeper", 3, {"read_mode": "stale"}))

@@ -18,7 +18,7 @@ from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.simulator import Simulator
 from weaklink.harness.history.node_state import Dump
 from weaklink.harness.history.op import INFO, OK
-from weaklink.harness.runner.build import no_nemesis
+from weaklink.harness.runner.components import no_nemesis
 from weaklink.harness.testing.echo import Echo, EchoClient, EchoNode
 from weaklink.harness.testing.scenario import Act, Do, Rest, Story, tell
 

@@ -1,0 +1,223 @@
+"""Validate a plan by constructing its components, and keep them for a run.
+
+This is the only validator. It continues after an error, so that it finds all problems at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, OptionPath
+from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.op_templates import custom_operations
+from weaklink.harness.contracts.properties import Property, PythonProperty, parse_properties
+from weaklink.harness.contracts.system import System, is_own, node_names
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import SERVICES, Named, Plan, package_names
+from weaklink.harness.runner import components, validation
+from weaklink.harness.runner.plan_info import settings_of
+from weaklink.harness.runner.system_config import effective_system, log_rules, path_in_plan
+from weaklink.nemesis.package import Package
+from weaklink.nemesis.target import first_node, spelled_out
+
+T = TypeVar("T")
+
+
+class CheckablePlan(Struct, frozen=True):
+    """A plan with the components that are needed to check a history.
+
+    Attributes:
+        plan: The plan.
+        workload: Its workload.
+        nodes: The nodes that clients send requests to.
+        properties: Its properties.
+        property_functions: The function of each Python property, by name, if it was imported.
+        custom_checkers: The user-defined checkers, by their "module:factory" reference.
+    """
+
+    plan: Plan
+    workload: Workload
+    nodes: tuple[NodeId, ...]
+    properties: Sequence[Property]
+    property_functions: Mapping[str, Any]
+    custom_checkers: Mapping[str, Checker]
+
+
+class BuiltPlan(CheckablePlan, frozen=True):
+    """A valid plan with all its components. They have state, so they serve one run only."""
+
+    system: System
+    faults: Sequence[Package]
+
+
+def as_plan(runnable: Plan | BuiltPlan) -> Plan:
+    """Return the plan without its components. Only this can be sent to another process."""
+    return runnable.plan if isinstance(runnable, BuiltPlan) else runnable
+
+
+class PlanBuilder:
+    """Constructs the components of a plan, and collects all errors in `errors`.
+
+    Args:
+        plan: The plan.
+        imports_plugins: Whether to import and construct `module:factory` components. That executes
+            code which the plan names. Without it, these components are not validated.
+    """
+
+    def __init__(self, plan: Plan, *, imports_plugins: bool) -> None:
+        self.plan = plan
+        self.system: System | None = None
+        self._imports_plugins = imports_plugins
+        self._errors: list[OptionError] = []
+        self._workload: Workload | None = None
+        self._nodes: tuple[NodeId, ...] = ()
+        self._faults: list[Package] = []
+        self._properties: Sequence[Property] = ()
+        self._property_functions: dict[str, Any] = {}
+        self._checkers: dict[str, Checker] = {}
+        self._build()
+        self.errors = [
+            OptionError(path_in_plan(plan, error.path), error.message, error.code)
+            for error in self._override_errors() or self._errors
+        ]
+
+    def checkable(self) -> CheckablePlan:
+        """Return the components for checking. Requires a valid plan and a built workload."""
+        assert not self.errors and self._workload is not None
+        return CheckablePlan(
+            self.plan,
+            self._workload,
+            self._nodes,
+            self._properties,
+            self._property_functions,
+            self._checkers,
+        )
+
+    def built(self) -> BuiltPlan:
+        """Return all components. Requires a valid plan and `imports_plugins`."""
+        assert self._imports_plugins and self.system is not None
+        return BuiltPlan(**asdict(self.checkable()), system=self.system, faults=self._faults)
+
+    def _may_build(self, name: str) -> bool:
+        return self._imports_plugins or not is_own(name)
+
+    def _try(self, path: OptionPath, build: Callable[..., T], *args: Any) -> T | None:
+        """Return `build(*args)`, or record its errors under `path` and return None."""
+        try:
+            return build(*args)
+        except OptionErrors as error:
+            self._errors += error.under(*path).errors
+        except WeaklinkError as error:
+            self._errors.append(OptionError(path, str(error)))
+        return None
+
+    def _build(self) -> None:
+        plan = self.plan
+        self._try(("system",), log_rules, plan)
+        if effective_system(plan).name == SERVICES:
+            unbound = self._build_services()
+        else:
+            self._nodes = components.client_nodes(plan)
+            self._build_workload()
+            unbound = self._build_system()
+        if self._workload:
+            self._errors += validation.check_workload(plan, self._workload, self.system)
+        self._build_faults(unbound)
+        self._build_properties(unbound)
+        for index, name in enumerate(plan.checkers):
+            if is_own(name) and self._imports_plugins:
+                if checker := self._try(("checkers", index), components.build_checker, name):
+                    self._checkers[name] = checker
+        self._errors += validation.check_driver(plan, self.system)
+        self._errors += validation.check_checkers(plan, self._workload, self.system)
+
+    def _build_services(self) -> System | None:
+        """Build the services first, since they determine the workload's nodes, and return them."""
+        spec = components.system_spec(self.plan)
+        services = self._try(("system",), components.create_system, spec)
+        if services:
+            self.system = self._try(("workload",), components.bind_workload, services, spec)
+        self._nodes = self.system.nodes if self.system else node_names(self.plan.nodes)
+        self._build_workload()
+        if self.system and components.system_spec(self.plan, self._workload) != spec:
+            self._build_system()
+        return services
+
+    def _build_workload(self) -> None:
+        if self._may_build(self.plan.workload.name):
+            build = components.build_workload
+            self._workload = self._try(("workload",), build, self.plan, self._nodes)
+
+    def _build_system(self) -> System | None:
+        if self._may_build(self.plan.system.name):
+            spec = components.system_spec(self.plan, self._workload)
+            self.system = self._try(("system",), components.build_system, spec)
+        return self.system
+
+    def _build_faults(self, system: System | None) -> None:
+        plan = self.plan
+        if system is None and effective_system(plan).name == SERVICES:
+            return  # Targets name services, whose nodes are not known.
+        for index, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
+            if not self._may_build(fault.name):
+                continue
+            if system and system.services:
+                fault = replace(fault, options=spelled_out(fault.options, system.services))
+            package = self._try(
+                ("nemesis", index), components.build_fault, plan, fault, index, name
+            )
+            if package is not None and self.system is not None:
+                self._faults.append(package)
+                self._check_fault(("nemesis", index), fault, package, self.system)
+
+    def _check_fault(
+        self, path: OptionPath, fault: Named, package: Package, system: System
+    ) -> None:
+        plan = self.plan
+        self._errors += validation.check_fault(path, fault, package.nemesis, system)
+        if (to := fault.options.get("to")) and (node := first_node(fault.options, system)):
+            spec = components.system_spec(plan, self._workload)
+            self._try((*path, "to"), components.upgraded_system, spec, node, to)
+        supported = components.build_driver(plan, system).supported_actions
+        if missing := package.nemesis.needs - supported:
+            names = ", ".join(sorted(action.__name__ for action in missing))
+            message = f"the {plan.driver} driver cannot do {fault.name} ({names})"
+            self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
+
+    def _build_properties(self, system: System | None) -> None:
+        operations = None
+        with suppress(OptionErrors):  # They are reported for the workload.
+            operations = custom_operations(self.plan.workload.options)
+        parse = partial(parse_properties, self.plan.properties, operations)
+        self._properties = self._try(("properties",), parse) or ()
+        if system and operations is not None:
+            check = validation.check_queries
+            self._try(("properties",), check, self._properties, operations, system)
+        for index, it in enumerate(self._properties):
+            if isinstance(it, PythonProperty) and self._imports_plugins:
+                path = ("properties", index, "python")
+                function = self._try(path, components.import_plugin, it.function)
+                self._property_functions[it.name] = function
+
+    def _override_errors(self) -> list[OptionError]:
+        """Return the errors in `overrides`, if the plan is valid without that key.
+
+        They replace the other errors, because the system reports an invalid override at the line
+        of the option that it overrides.
+        """
+        plan = self.plan
+        if plan.overrides and all(self._may_build(it.name) for it in (plan.system, plan.workload)):
+            plain = replace(plan, overrides={}, nemesis=())
+            with suppress(UserError):  # An error of the workload, which is already recorded.
+                errors = [*validation.check_overrides(plan, settings_of(plain, self._workload))]
+                if errors and not PlanBuilder(plain, imports_plugins=self._imports_plugins).errors:
+                    return errors
+        return []

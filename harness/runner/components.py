@@ -1,0 +1,324 @@
+"""Look up the components that a plan names, and construct them from their options.
+
+Every function here raises OptionErrors with paths relative to the component. A name of the form
+`module:factory` is imported, so callers must not pass one unless the plan is about to run.
+
+Node processes import this module, so the registries are imported only where they are needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
+from inspect import Parameter, signature
+from typing import TYPE_CHECKING, Any, cast
+
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from weaklink.harness.base.errors import UserError, nearest, raised_at
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    convert_options,
+    default_options,
+    options_type,
+    raise_errors,
+)
+from weaklink.harness.base.plugins import own
+from weaklink.harness.base.rng import stream
+from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.external_system import ExternalSystem, SupportsCustomOperations
+from weaklink.harness.contracts.nemesis import Nemesis
+from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.system import (
+    StateMachineSystem,
+    System,
+    is_marked,
+    is_own,
+    node_names,
+)
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, SERVICES, Named, Plan
+from weaklink.harness.plan.tunables import tuned
+from weaklink.harness.runner.seeded_bugs import inject_workload_bug, select_bug, system_bugs
+from weaklink.harness.runner.system_config import effective_system
+from weaklink.systems import BUGS, DATABASES, FIRST_NODE, REGISTRY
+
+if TYPE_CHECKING:
+    from weaklink.nemesis.package import Package
+
+
+def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
+    """Import the class or function that "module:name" refers to.
+
+    A plan may be untrusted input, so the object must be marked with `@for_plans`, unless the
+    reference `is_trusted`.
+    """
+    try:
+        factory = own(reference)
+    except UserError as error:
+        raise _plugin_error(reference, str(error)) from error
+    if not (is_trusted or is_marked(factory)):
+        module, _, name = reference.partition(":")
+        file = getattr(import_module(module), "__file__", None) or module
+        problem = f"{file}: {name} is not made for plans: put @for_plans (of weaklink) before it"
+        raise _plugin_error(reference, problem)
+    return factory
+
+
+def _plugin_error(reference: str, problem: str) -> OptionError:
+    return OptionError((), f"{reference}: {problem}", OptionCode.PLUGIN_FAILED)
+
+
+@contextmanager
+def _factory_errors(name: str) -> Iterator[None]:
+    """Report what a factory raises as an error of its component. Let our own bugs propagate."""
+    try:
+        yield
+    except OptionErrors:
+        raise
+    except Exception as error:
+        if is_own(name):
+            problem = f"{type(error).__name__}: {error}{raised_at(error)}"
+            raise _plugin_error(name, problem) from error
+        if isinstance(error, ValueError):
+            raise OptionError((), str(error)) from error
+        raise
+
+
+def _unknown_name(kind: str, name: str, known: Collection[str]) -> OptionError:
+    message = f"unknown {kind} {name!r}: {nearest(name, set(known))}"
+    return OptionError(("fault" if kind == "fault" else "name",), message, OptionCode.UNKNOWN_NAME)
+
+
+def _factory_arguments(
+    factory: Callable[..., object], options: Mapping[str, Any], supplied: Collection[str]
+) -> Mapping[str, Any]:
+    """Return the option struct that a factory declares, or else the options as keyword arguments.
+
+    `supplied` are the parameters that the caller passes itself.
+    """
+    if cls := options_type(factory):
+        return {"options": convert_options(cls, options)}
+    parameters = signature(factory).parameters
+    if all(it.kind is not Parameter.VAR_KEYWORD for it in parameters.values()):
+        known = parameters.keys() - supplied
+        raise_errors(
+            OptionError(
+                (key,),
+                f"unknown key: {nearest(key, known) if known else 'no keys are allowed here'}",
+                OptionCode.UNKNOWN_KEY,
+            )
+            for key in options
+            if key not in known
+        )
+    return options
+
+
+def system_factory(name: str, *, is_trusted: bool = False) -> Callable[..., Any]:
+    """Return the factory of a registered system or of a "module:factory" reference."""
+    known = REGISTRY | DATABASES
+    if not is_own(name) and name not in known:
+        raise _unknown_name("system", name, known)
+    factory: Callable[..., Any] = import_plugin(known.get(name, name), is_trusted=is_trusted)
+    return factory
+
+
+def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
+    """Construct a system. A node process passes `is_trusted`: its controller checked the spec."""
+    return bind_workload(create_system(spec, is_trusted=is_trusted), spec)
+
+
+def bind_workload(system: System, spec: SystemSpec) -> System:
+    """Pass the workload's options to a system that uses them. Errors have paths in the workload."""
+    if isinstance(system, SupportsCustomOperations):
+        system.bind_workload(spec.workload_options)
+    return system
+
+
+def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
+    """Construct a system with its seeded bug, but without binding the workload to it."""
+    factory = system_factory(spec.name, is_trusted=is_trusted)
+    has_bug = "bug" in spec.options and spec.name in BUGS
+    options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
+    arguments = _factory_arguments(factory, options, ("nodes",))
+    with _factory_errors(spec.name):
+        system: System = factory(nodes=spec.nodes, **arguments)
+    if is_own(spec.name) and (problem := next(_contract_violations(system), None)):
+        raise _plugin_error(spec.name, problem)
+    if has_bug:
+        system = select_bug(spec.options["bug"], system_bugs(spec.name)).make(system)
+    return system
+
+
+def _contract_violations(system: object) -> Iterator[str]:
+    """Yield what a user-defined system lacks. Only the first item is reliable."""
+    name = type(system).__name__
+    if not isinstance(system, StateMachineSystem | ExternalSystem | StdioSystem):
+        yield f"{name} must be a subclass of StateMachineSystem, ExternalSystem or StdioSystem"
+    if missing := [field for field in System.__annotations__ if not hasattr(system, field)]:
+        yield f"{name} has no {', '.join(missing)}"
+    for field in ("supports", "roles"):
+        if not isinstance(getattr(system, field), Set):
+            yield f"{field}: expected a set, such as {{'a', 'b'}}"
+    if isinstance(system, StateMachineSystem):
+        if system.message is None:
+            yield "message: expected the types of what is sent"
+        for field in ("message", "record"):  # Live nodes must be able to send and store them.
+            try:
+                msgpack.Decoder(getattr(system, field))
+            except (TypeError, NameError) as error:
+                yield f"{field}: {error}"
+
+
+def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
+    """Combine the options that the workload requests, the plan's options, and its `overrides`.
+
+    If the plan has `overrides`, this imports a user-defined system.
+    """
+    system = effective_system(plan)
+    options = {**(workload.system_options if workload else {}), **system.options}
+    if plan.overrides:
+        options = {**tuned(system.name, options, partial(system_defaults, plan), plan.overrides)}
+    workload_options = plan.workload.options if system.name == SERVICES else {}
+    return SystemSpec(system.name, plan.nodes, options, workload_options)
+
+
+def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
+    """Return the default options of the plan's system, or of the built-in system `name`."""
+    if is_own(name) and name != plan.system.name:
+        return {}
+    try:
+        factory = system_factory(name)
+    except OptionErrors:  # This is reported when the system is built.
+        return {}
+    if cls := options_type(factory):
+        return default_options(cls)
+    return {key: it.default for key, it in signature(factory).parameters.items() if key != "nodes"}
+
+
+def upgraded_system(spec: SystemSpec, node: NodeId, to: Mapping[str, Any]) -> System:
+    """Construct the system with the options `to` applied to it, or to the service of `node`."""
+    service = next(
+        (name for name, nodes in build_system(spec).services.items() if node in nodes), ""
+    )
+    if not service:
+        return build_system(replace(spec, options=_merge(spec.options, to)))
+    services = spec.options["services"]
+    current = services[service]
+    current = {current: {}} if isinstance(current, str) else current  # A database by name alone.
+    databases = current.keys() & DATABASES.keys()
+    prefix = ["services", service]
+    if service == DEFAULT_SERVICE and databases and to.keys().isdisjoint(databases):
+        to = dict.fromkeys(databases, to)  # The plan has a single database, not a service.
+        prefix += databases
+    options = {**spec.options, "services": {**services, service: _merge(current, to)}}
+    try:
+        return build_system(replace(spec, options=options))
+    except OptionErrors as error:  # Make the paths relative to `to`.
+        raise OptionErrors(
+            OptionError(it.path[len(prefix) :], it.message, it.code)
+            if list(it.path[: len(prefix)]) == prefix
+            else OptionError((), str(it), it.code)
+            for it in error.errors
+        ) from error
+
+
+def _merge(options: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Merge options recursively, so a mapping such as `environment` keeps the keys of both."""
+    merged = dict(options)
+    for key, value in changes.items():
+        are_mappings = isinstance(value, Mapping) and isinstance(merged.get(key), Mapping)
+        merged[key] = _merge(merged[key], value) if are_mappings else value
+    return merged
+
+
+def workload_factories(system_name: str) -> Mapping[str, Callable[..., Workload]]:
+    """Return the bundled workloads that are available for a system."""
+    from weaklink import workloads
+
+    return workloads.OWN.get(system_name, workloads.REGISTRY)
+
+
+def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
+    """Construct the plan's workload with its seeded bug. Pass `nodes` if they are already known."""
+    name, options = plan.workload.name, plan.workload.options
+    known = workload_factories(effective_system(plan).name)
+    if not is_own(name) and name not in known:
+        raise _unknown_name("workload", name, known)
+    factory = import_plugin(name) if is_own(name) else known[name]
+    arguments = _factory_arguments(factory, options, ("nodes", "rng"))
+    nodes = nodes or client_nodes(plan)
+    with _factory_errors(name):
+        workload = factory(nodes=nodes, rng=stream(plan.seed, "workload"), **arguments)
+    if not isinstance(workload, Workload):
+        raise _plugin_error(name, f"expected a Workload (of weaklink), got {workload!r}")
+    if not is_own(name) and options.get("bug") is not None:  # Only recipes declare it.
+        return inject_workload_bug(workload, name, options["bug"])
+    return workload
+
+
+def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
+    """Return the nodes that clients send requests to. With services, those of one service."""
+    if effective_system(plan).name == SERVICES:
+        return build_system(system_spec(plan)).nodes
+    return node_names(plan.nodes, first=FIRST_NODE.get(plan.system.name, 1))
+
+
+def build_fault(plan: Plan, fault: Named, index: int, name: str) -> Package:
+    """Construct the fault at this index of the plan's `nemesis`. The history calls it `name`."""
+    from weaklink.nemesis import REGISTRY as FAULTS
+    from weaklink.nemesis.custom import build_custom_package
+    from weaklink.nemesis.package import build_package
+
+    if is_own(fault.name):
+        build = partial(build_custom_package, import_plugin(fault.name))
+    elif fault.name in FAULTS:
+        build = partial(build_package, FAULTS[fault.name])
+    else:
+        raise _unknown_name("fault", fault.name, FAULTS)
+    with _factory_errors(fault.name):
+        rng = stream(plan.seed, f"nemesis/{index}")
+        return build(fault.options, rng, plan.nemesis_interval, name)
+
+
+def no_nemesis(disturbs: frozenset[str] = frozenset()) -> Nemesis:
+    """Return a nemesis without faults. `disturbs` are the link faults that a user may request."""
+    from weaklink.nemesis.package import compose
+
+    empty: Any = compose([]).nemesis
+    empty.disturbs = disturbs
+    return cast(Nemesis, empty)
+
+
+def build_checker(reference: str) -> Checker:
+    """Construct a user-defined checker."""
+    factory = import_plugin(reference)
+    with _factory_errors(reference):
+        checker: Checker = factory()
+    if not callable(getattr(checker, "check", None)):
+        raise _plugin_error(reference, "it has no `check(history, budget)`")
+    return checker
+
+
+def build_driver(plan: Plan, system: System | None) -> Driver:
+    """Construct the driver that runs this system in the plan's mode."""
+    kind = select_driver(plan.driver, system)
+    if kind is DriverKind.PROCESS_SIM:
+        from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
+
+        return ProcessSimDriver(plan)
+    if kind is DriverKind.SIM:
+        from weaklink.harness.drivers.sim.driver import SimDriver
+
+        return SimDriver()
+    from weaklink.harness.drivers.live.driver import LiveDriver
+
+    return LiveDriver()

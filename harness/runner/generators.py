@@ -1,0 +1,75 @@
+"""Assemble the generator of a run from the workload, the faults and the plan's timing."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import chain, count
+from typing import Any
+
+from weaklink.checker.run.availability import PATIENCE
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.rng import stream
+from weaklink.harness.contracts.checker import Online
+from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.mutation.op_semantics import ASKS, asking, asks
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.built_plan import BuiltPlan
+from weaklink.nemesis.package import Package
+
+
+def build_generator(built: BuiltPlan, faults: Package, online: Online | None) -> Any:
+    """Run clients and faults until the time limit, heal all faults, wait, and do the final reads.
+
+    An alarm from the `online` checker ends the first phase and skips the final reads. If nodes are
+    processes, clients continue until the system has recovered, so that there is enough to check.
+    """
+    plan = built.plan
+    timeout = max(plan.recovery_time, PATIENCE) + 2 * PATIENCE  # Reached only without recovery.
+    ops, reads = _client_generators(plan, built.workload, timeout)
+    final = [] if reads is None else [gen.sleep(plan.recovery_time), gen.clients(reads)]
+
+    def stoppable(stage: Any) -> Any:
+        return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
+
+    if select_driver(plan.driver, built.system).capabilities.runs_processes and plan.nemesis:
+        limited = gen.time_limit(plan.time_limit, faults.generator)
+        full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
+        nemesis = gen.concat(stoppable(full_length), faults.final_generator)
+        main = [gen.until_served(stoppable(ops), nemesis, timeout)]
+    else:
+        both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
+        limited = stoppable(gen.time_limit(plan.time_limit, both))
+        main = [limited, gen.nemesis(faults.final_generator)]
+    if plan.pinned_clients:
+        first_writer = plan.concurrency - plan.pinned_clients.writers
+        first_reader = first_writer - plan.pinned_clients.readers
+        is_read = partial(asks, reads=ASKS | asking(plan.workload.options.get("operations", {})))
+        threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
+        main[0] = gen.witnessed(main[0], *threads, built.nodes, is_read)
+    return gen.phases(*main, *map(stoppable, final))
+
+
+def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:
+    """Return the generators of the clients' operations and of their final reads.
+
+    If the plan lists its operations, the final reads end at the first success or after `timeout`.
+    """
+    rate = plan.rate or workload.rate
+    gap = round(SECOND / rate) if rate else 0
+    if plan.ops is None:
+        if not rate:
+            return workload.generator, workload.final
+        paced = gen.stagger(gap, workload.generator, stream(plan.seed, "stagger"))
+        if plan.burst_on_role_change:
+            return gen.bursts(plan.burst_on_role_change, paced), workload.final
+        return paced, workload.final
+    if not (workload.listable and all(op.f for op in plan.ops)):
+        later = count(plan.time_limit, gap)  # For clients that continue until recovery.
+        times = chain((op.at for op in plan.ops), later)
+        return gen.at_times(times, workload.generator), workload.final
+    ops = gen.timetable((op.client or 0, op.invocation) for op in plan.ops)
+    if workload.final is None:
+        return ops, None
+    return ops, gen.time_limit(timeout, gen.until_ok(gen.delay(SECOND, gen.cycle(workload.final))))

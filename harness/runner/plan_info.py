@@ -1,0 +1,91 @@
+"""Answer questions about a plan's system for commands, reports and the fuzzer."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, is_own
+from weaklink.harness.contracts.workload import SystemInfo, Workload
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.plan.tunables import Value, own_name, settings
+from weaklink.harness.plan.yaml_source import SHORTEST, values_in
+from weaklink.harness.runner.components import (
+    build_system,
+    build_workload,
+    system_defaults,
+    system_spec,
+)
+from weaklink.harness.runner.seeded_bugs import bugs_in_plan
+from weaklink.harness.runner.system_config import effective_system
+
+
+def system_of(plan: Plan) -> System:
+    """Construct a plan's system, with the options that its workload requests."""
+    return build_system(system_spec(plan, build_workload(plan)))
+
+
+def settings_of(plan: Plan, workload: Workload | None = None) -> dict[str, Value]:
+    """Return the numeric settings of a plan's system, before its `overrides` are applied.
+
+    Settings that the workload controls are omitted. So are those whose name comes from a variable,
+    since it may be part of a secret. This imports a user-defined system.
+    """
+    system = effective_system(plan)
+    found = settings(system.name, system.options, partial(system_defaults, plan))
+    controlled = (workload or build_workload(plan)).system_options
+    secrets = [
+        value
+        for (_, text), written in plan.variables.items()
+        for _, value in values_in(text, written)
+        if value not in written and not value.isdigit()
+    ]
+
+    def is_secret(name: str) -> bool:
+        return any(name in it or (len(it) >= SHORTEST and it in name) for it in secrets)
+
+    return {
+        name: value
+        for name, value in found.items()
+        if name not in controlled and not is_secret(own_name(name))
+    }
+
+
+def driver_kind(plan: Plan) -> DriverKind:
+    """Return the driver that runs a plan. This may have to build the plan's system."""
+    return select_driver(plan.driver, system_of(plan) if plan.driver.deterministic else None)
+
+
+def guess_driver_kind(plan: Plan) -> DriverKind:
+    """Like `driver_kind`, but never import user code, and tolerate a plan that no longer builds."""
+    if plan.driver.deterministic and not is_own(plan.system.name):
+        with suppress(UserError):
+            return select_driver(plan.driver, build_system(system_spec(plan)))
+    return select_driver(plan.driver, None)
+
+
+def simulates_own_code(plan: Plan, system: System) -> bool:
+    """Return whether user code in the controller's process affects a simulated history."""
+    names = [component.name for component in (plan.workload, *plan.nemesis)]
+    names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
+    return plan.driver.deterministic and any(map(is_own, names))
+
+
+def system_name(plan: Plan) -> str:
+    """Return the name that reports use: a program's own name, or the name in the plan."""
+    if effective_system(plan).name in (PROGRAM, SERVICES, "maelstrom"):
+        with suppress(UserError):  # The program may be gone when an old run is displayed.
+            return build_system(system_spec(plan)).name
+    return plan.system.name
+
+
+def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
+    """Describe a plan's system for reports, without importing user code.
+
+    `driver` is the driver that ran the plan, if that is known.
+    """
+    return SystemInfo(system_name(plan), driver or guess_driver_kind(plan), bugs_in_plan(plan))
