@@ -5,6 +5,8 @@ A factory takes `nodes` and `options`, a struct that declares the system's optio
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 if __name__ != "weaklink.systems":  # found at a checkout's root: it would be a second copy
     raise ModuleNotFoundError("systems is imported as weaklink.systems", name="systems")
 
@@ -15,9 +17,6 @@ REGISTRY: dict[str, str] = {
     "craq": "weaklink.systems.craq.system:Craq",
     "maelstrom": "weaklink.systems.maelstrom.system:Maelstrom",
 }
-
-# The number of a system's first node, where that is not 1.
-FIRST_NODE: dict[str, int] = {"maelstrom": 0}
 
 # Foreign databases (docs/reference/databases.md), which are programs; few can be simulated.
 DATABASES: dict[str, str] = {
@@ -44,3 +43,36 @@ BUGS: dict[str, tuple[str, ...]] = {
 # Systems with commands of their own in `weaklink shell` (harness.shell.command_set),
 # "module:factory".
 SHELLS: dict[str, str] = {"zookeeper": "weaklink.systems.zookeeper.shell:Shell"}
+
+
+class SystemTraits(NamedTuple):
+    """What the harness must know about a registered system before it can build it.
+
+    Attributes:
+        first_node_number: The number in the name of the first node.
+        has_services: Whether the system consists of services. They determine its nodes, so it is
+            built before the workload, and receives the workload's options.
+        runs_project_files: Whether its commands may use any file of the user's project.
+        named_after_program: Whether its display name comes from the program in its options.
+        plan_defines_client: Whether the plan defines the client's operations and the state dump.
+    """
+
+    first_node_number: int = 1
+    has_services: bool = False
+    runs_project_files: bool = False
+    named_after_program: bool = False
+    plan_defines_client: bool = False
+
+
+_TRAITS = {
+    "maelstrom": SystemTraits(first_node_number=0, named_after_program=True),
+    "program": SystemTraits(
+        runs_project_files=True, named_after_program=True, plan_defines_client=True
+    ),
+    "services": SystemTraits(has_services=True, runs_project_files=True, named_after_program=True),
+}
+
+
+def traits_of(name: str) -> SystemTraits:
+    """Return the traits of a system by its name in a plan. Nothing is imported."""
+    return _TRAITS.get(name, SystemTraits())

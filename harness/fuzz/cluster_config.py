@@ -17,10 +17,10 @@ from weaklink.harness.contracts.system import is_own
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.boundary_values import between
 from weaklink.harness.plan.renames import original_system_key
-from weaklink.harness.plan.schema import SERVICES, Named, PinnedClients, Plan
+from weaklink.harness.plan.schema import Named, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, own_name
 from weaklink.harness.runner import build, components, plan_info
-from weaklink.harness.runner.system_config import effective_system
+from weaklink.harness.runner.system_config import effective_traits
 
 SHORTEST = 4 * SECOND  # of a run that is drawn shorter
 TRIES = 20  # for times that go together
@@ -36,7 +36,7 @@ def takes_any_nodes(plan: Plan) -> bool:
     user's own may say how many are a quorum, and each of several services says how many it has."""
     if is_own(plan.system.name) and not plan.system.options:  # but it has their defaults
         return not boundary_values.count_nodes(plan_info.settings_of(plan), plan.nodes)
-    return effective_system(plan).name != SERVICES and not is_own(plan.system.name)
+    return not effective_traits(plan).has_services and not is_own(plan.system.name)
 
 
 def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
@@ -46,7 +46,7 @@ def _nodes(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
     if not isinstance(system, ExternalSystem) and takes_any_nodes(plan):
         return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
     settings = plan_info.settings_of(plan)
-    is_services = effective_system(plan).name == SERVICES
+    is_services = effective_traits(plan).has_services
     sizes = {
         name: it for name, it in settings.items() if is_services and own_name(name) == REPLICAS
     }

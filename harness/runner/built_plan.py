@@ -21,10 +21,14 @@ from weaklink.harness.contracts.properties import Property, PythonProperty, pars
 from weaklink.harness.contracts.system import System, is_own, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import SERVICES, Named, Plan, package_names
+from weaklink.harness.plan.schema import Named, Plan, package_names
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.plan_info import settings_of
-from weaklink.harness.runner.system_config import effective_system, log_rules, path_in_plan
+from weaklink.harness.runner.system_config import (
+    effective_traits,
+    log_rules,
+    path_in_plan,
+)
 from weaklink.nemesis.package import Package
 from weaklink.nemesis.target import first_node, spelled_out
 
@@ -122,7 +126,7 @@ class PlanBuilder:
     def _build(self) -> None:
         plan = self.plan
         self._try(("system",), log_rules, plan)
-        if effective_system(plan).name == SERVICES:
+        if effective_traits(plan).has_services:
             unbound = self._build_services()
         else:
             self._nodes = components.client_nodes(plan)
@@ -164,7 +168,7 @@ class PlanBuilder:
 
     def _build_faults(self, system: System | None) -> None:
         plan = self.plan
-        if system is None and effective_system(plan).name == SERVICES:
+        if system is None and effective_traits(plan).has_services:
             return  # Targets name services, whose nodes are not known.
         for index, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
             if not self._may_build(fault.name):

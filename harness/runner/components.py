@@ -45,11 +45,11 @@ from weaklink.harness.contracts.system import (
 )
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import DEFAULT_SERVICE, SERVICES, Named, Plan
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, Named, Plan
 from weaklink.harness.plan.tunables import tuned
 from weaklink.harness.runner.seeded_bugs import inject_workload_bug, select_bug, system_bugs
-from weaklink.harness.runner.system_config import effective_system
-from weaklink.systems import BUGS, DATABASES, FIRST_NODE, REGISTRY
+from weaklink.harness.runner.system_config import effective_system, effective_traits
+from weaklink.systems import BUGS, DATABASES, REGISTRY
 
 if TYPE_CHECKING:
     from weaklink.nemesis.package import Package
@@ -187,7 +187,7 @@ def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
     options = {**(workload.system_options if workload else {}), **system.options}
     if plan.overrides:
         options = {**tuned(system.name, options, partial(system_defaults, plan), plan.overrides)}
-    workload_options = plan.workload.options if system.name == SERVICES else {}
+    workload_options = plan.workload.options if effective_traits(plan).has_services else {}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
 
 
@@ -267,9 +267,10 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
 
 def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
     """Return the nodes that clients send requests to. With services, those of one service."""
-    if effective_system(plan).name == SERVICES:
+    traits = effective_traits(plan)
+    if traits.has_services:
         return build_system(system_spec(plan)).nodes
-    return node_names(plan.nodes, first=FIRST_NODE.get(plan.system.name, 1))
+    return node_names(plan.nodes, first=traits.first_node_number)
 
 
 def build_fault(plan: Plan, fault: Named, index: int, name: str) -> Package:

@@ -11,7 +11,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_own
 from weaklink.harness.contracts.workload import SystemInfo, Workload
-from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import Value, own_name, settings
 from weaklink.harness.plan.yaml_source import SHORTEST, values_in
 from weaklink.harness.runner.components import (
@@ -21,7 +21,7 @@ from weaklink.harness.runner.components import (
     system_spec,
 )
 from weaklink.harness.runner.seeded_bugs import bugs_in_plan
-from weaklink.harness.runner.system_config import effective_system
+from weaklink.harness.runner.system_config import effective_system, effective_traits
 
 
 def system_of(plan: Plan) -> System:
@@ -77,7 +77,7 @@ def simulates_own_code(plan: Plan, system: System) -> bool:
 
 def system_name(plan: Plan) -> str:
     """Return the name that reports use: a program's own name, or the name in the plan."""
-    if effective_system(plan).name in (PROGRAM, SERVICES, "maelstrom"):
+    if effective_traits(plan).named_after_program:
         with suppress(UserError):  # The program may be gone when an old run is displayed.
             return build_system(system_spec(plan)).name
     return plan.system.name

@@ -30,7 +30,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import Secrets
-from weaklink.harness.plan.schema import PROGRAM, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unread
 from weaklink.harness.runner import build, plan_info, seeded_bugs
 from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
@@ -56,6 +56,7 @@ from weaklink.harness.store.run_result import (
     headline,
     judge_results,
 )
+from weaklink.systems import traits_of
 
 _DEFAULT_OPTIONS = RunOptions()
 
@@ -379,7 +380,8 @@ def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[RunNote]:
     if not hash_seed.is_fixed() and plan_info.simulates_own_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.UNFIXED)
     if (ran.is_without_dumps or not system.reports_state) and not plan.properties:
-        how = ": `dump` of the system says how" if plan.system.name == PROGRAM else ""
+        can_configure = traits_of(plan.system.name).plan_defines_client
+        how = ": `dump` of the system says how" if can_configure else ""
         message = f"convergence is not judged: no node of this system says what it holds{how}"
         yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)
     if sent := figures.get("messages_between_nodes"):

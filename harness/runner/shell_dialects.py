@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from weaklink.harness.base.plugins import own
 from weaklink.harness.contracts.system import is_own
-from weaklink.harness.plan.schema import PROGRAM
 from weaklink.harness.shell.command_set import Dialect
 from weaklink.harness.shell.default_commands import Operations
-from weaklink.systems import SHELLS
+from weaklink.systems import SHELLS, traits_of
 
 
 def shell_dialect(system_name: str) -> Dialect:
@@ -16,4 +15,5 @@ def shell_dialect(system_name: str) -> Dialect:
         dialect: Dialect = own(SHELLS[system_name])()
         return dialect
     options = {} if is_own(system_name) else {"timeout": "3s"}  # A person can wait longer.
-    return Operations(options, any_name=system_name == PROGRAM or is_own(system_name))
+    any_name = traits_of(system_name).plan_defines_client or is_own(system_name)
+    return Operations(options, any_name=any_name)

@@ -27,12 +27,12 @@ from weaklink.harness.plan.schema import (
     Plan,
 )
 from weaklink.harness.plan.tunables import REPLICAS
-from weaklink.systems import DATABASES
+from weaklink.systems import DATABASES, SystemTraits, traits_of
 
 
 def runs_as_service(plan: Plan) -> bool:
     """Return whether the plan's single program or database runs as the service DEFAULT_SERVICE."""
-    is_single = plan.system.name in DATABASES and plan.system.name != SERVICES
+    is_single = plan.system.name in DATABASES and not traits_of(plan.system.name).has_services
     return is_single and bool(plan.properties or plan.workload.name == OPERATIONS)
 
 
@@ -45,6 +45,11 @@ def effective_system(plan: Plan) -> Named:
         return Named(name, options)
     service = {**(options if name == PROGRAM else {name: options}), REPLICAS: plan.nodes}
     return Named(SERVICES, {"services": {DEFAULT_SERVICE: service}})
+
+
+def effective_traits(plan: Plan) -> SystemTraits:
+    """Return the traits of the system to build."""
+    return traits_of(SERVICES if runs_as_service(plan) else plan.system.name)
 
 
 def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:

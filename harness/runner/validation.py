@@ -44,7 +44,8 @@ from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import moments, why_never
-from weaklink.harness.plan.schema import OPERATIONS, SERVICES, Listed, Named, Plan
+from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan
+from weaklink.systems import traits_of
 
 
 def fault_kind(fault: str) -> str:
@@ -87,7 +88,8 @@ def check_workload(plan: Plan, load: Workload, system: System | None) -> Iterato
             message = f"{value!r}, but system.{name} is {given[name]!r}: give it once"
             yield OptionError(("workload", name), message, OptionCode.CONFLICT)
     is_built_in = not is_own(plan.workload.name)
-    if is_built_in and "service" in plan.workload.options and plan.system.name != SERVICES:
+    has_services = traits_of(plan.system.name).has_services
+    if is_built_in and "service" in plan.workload.options and not has_services:
         message = "requires a system with `services`"
         yield OptionError(("workload", "service"), message, OptionCode.UNSUPPORTED)
     if plan.burst_on_role_change and not (plan.rate or load.rate):

@@ -39,11 +39,11 @@ from weaklink.harness.cli.executors.remote_task import Errand, Files, read, writ
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.drivers.live.hosts import upload
 from weaklink.harness.drivers.live.hosts.bootstrap import cache, unpack
-from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.process_pool import FOREVER, STOPPING, worker_lost_error
 from weaklink.harness.runner.repro_command import program
-from weaklink.harness.runner.system_config import effective_system
+from weaklink.harness.runner.system_config import effective_traits
 from weaklink.harness.store.run_directory import ask_inside, new_folder
 from weaklink.harness.store.run_result import RunResult
 
@@ -177,10 +177,7 @@ class _Pickler(pickle.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         """How a value is written, if not as always."""
-        self.programs |= isinstance(value, Plan) and effective_system(value).name in (
-            PROGRAM,
-            SERVICES,
-        )
+        self.programs |= isinstance(value, Plan) and effective_traits(value).runs_project_files
         if isinstance(value, Path) and not value.is_file():
             self.folders.add(os.path.relpath(value))
             return Path, (os.path.relpath(value),)

@@ -55,6 +55,7 @@ def test_invalid_option_is_reported_at_its_line_under_any_driver(
     with pytest.raises(PlanError) as raised:
         load(tmp_path, "warmup: 1s", option, driver=driver)
     (issue,) = raised.value.issues
+    assert issue.code == code
     assert issue.location.line == FIRST_OPTION_LINE + 1
     assert ("fuse" in issue.message) == (code is OptionCode.REMOVED_OPTION)
 
