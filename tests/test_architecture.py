@@ -142,13 +142,13 @@ EXTERNAL_PHRASES = {
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),
     ("harness/report/attribution.py", "too many open files"),
-    ("systems/external/program.py", "unknown field"),  # An error from msgspec.
 }
 
 
 def test_no_code_matches_on_text_that_weaklink_writes() -> None:
     paths = [*FILES, *(ROOT / "bench").rglob("*.py")]
     sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
+    del sources["harness/cli/legacy_results.py"]  # Reads the fixed text of an earlier version.
     assert find_matches_on_own_text(sources) <= EXTERNAL_PHRASES
 
 

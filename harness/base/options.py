@@ -51,6 +51,7 @@ class OptionCode(StrEnum):
 
     UNKNOWN_KEY = "unknown-key"
     MISSING_KEY = "missing-key"
+    MISSING_PORT_PLACEHOLDER = "missing-port-placeholder"  # No `{client}` in a node's command.
     DUPLICATE_KEY = "duplicate-key"
     REMOVED_OPTION = "removed-option"
     WRONG_TYPE = "wrong-type"

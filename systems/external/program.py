@@ -341,7 +341,7 @@ def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[Opt
         yield OptionError(("client",), message, OptionCode.MISSING_KEY)
     if not listens:
         message = "nothing tells a node where to listen: write {client} where it takes its port"
-        yield OptionError(("command",), message)
+        yield OptionError(("command",), message, OptionCode.MISSING_PORT_PLACEHOLDER)
 
 
 def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:

@@ -17,6 +17,7 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
+from weaklink.harness.base.options import OptionCode, OptionErrors
 from weaklink.harness.cli.commands import mutate, run
 from weaklink.harness.cli.help_parser import forms_of_peers, lines_about, manual, takes_port
 from weaklink.harness.cli.terminal import say
@@ -163,8 +164,8 @@ def _checked(command: Sequence[str], nodes: int) -> System:
         raise UserError(f"there is no program {first!r} here{f': {cures[0]}' if cures else ''}")
     try:
         return _system(_options(command), nodes)
-    except UserError as error:
-        if "{client}" not in str(error):
+    except OptionErrors as error:
+        if all(one.code != OptionCode.MISSING_PORT_PLACEHOLDER for one in error.errors):
             raise
         text = manual(command)
         lines = [str(error)]

@@ -37,7 +37,7 @@ READ = {"http": {"read": {"get": "/{key}"}}}
     [
         ({"client": None}, "client", "missing-key"),
         ({"command": []}, "command", "out-of-range"),
-        ({"command": ["x"]}, "command", "invalid-value"),
+        ({"command": ["x"]}, "command", "missing-port-placeholder"),
         ({"command": ["x", "{client}", "{prot}"]}, "command.2", "unknown-name"),
         ({"command": ["x", "{client}", 1.10]}, "command.2", "wrong-type"),
         ({"ports": ["http"]}, "ports", "invalid-value"),

@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import (
     describe_exception,
 )
 from weaklink.harness.base.notes import NoteCode
+from weaklink.harness.base.options import OptionCode
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.runner.build import load_plan
 
@@ -96,4 +97,4 @@ def test_every_code_is_documented() -> None:
     assert invariant_codes
     page = (ROOT / "docs/reference/codes.md").read_text()
     documented = set(re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE))
-    assert {*ErrorCode, *NoteCode, *invariant_codes} <= documented
+    assert {*ErrorCode, *NoteCode, *OptionCode, *invariant_codes} <= documented
