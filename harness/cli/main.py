@@ -755,8 +755,12 @@ def _print_json_error(error: BaseException, exit_code: int) -> None:
     from weaklink.harness.base.errors import PlanError, describe_exception
     from weaklink.harness.cli.terminal import say_json
 
-    issues = {"issues": error.issues} if isinstance(error, PlanError) else {}
-    say_json({"error": describe_exception(error), **issues, "exit": exit_code})
+    document: dict[str, object] = {"error": describe_exception(error), "exit": exit_code}
+    if isinstance(error, PlanError):
+        document["issues"] = [
+            issue._asdict() | {"location": issue.location._asdict()} for issue in error.issues
+        ]
+    say_json(document)
 
 
 def _ask_for_surroundings() -> None:

@@ -383,6 +383,12 @@ def test_json_output_has_the_code_of_an_error(
     assert json.loads(capsys.readouterr().out)["error"]["code"] == code
 
 
+def test_json_output_lists_the_issues_of_a_plan(capsys: Output) -> None:
+    assert main(["run", "toy", "--set", "nodez=3", "--json"]) == 254
+    (issue,) = json.loads(capsys.readouterr().out)["issues"]
+    assert (issue["code"], issue["path"]) == ("unknown-key", "nodez")
+
+
 def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
     capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
