@@ -28,7 +28,7 @@ def test_nodes_that_need_n1_are_started_after_it(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(init, "_started", started)
     assert init.new(["sh", "-c", "exec db {client} {n1}"], tmp_path) == EXIT_UNKNOWN
-    assert yaml.safe_load((tmp_path / "db.yaml").read_text())["first"] == "n1"
+    assert yaml.safe_load((tmp_path / "db.yaml").read_text())["bootstrap_node"] == "n1"
 
 
 @pytest.mark.parametrize(

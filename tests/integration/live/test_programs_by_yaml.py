@@ -160,7 +160,7 @@ def test_a_new_program_is_under_test_by_its_command_alone(
     assert "write: {put: '/kv/{key}', json: {value: '{value}'}}" in said
     assert "Now with faults: weaklink run plans/kvd.yaml --test-count 5" in said
     plan = load_plan(tmp_path / "plans/kvd.yaml")  # whose system is in a file of its own
-    assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["missing"] == 404
+    assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["not_found_on"] == 404
     assert plan.driver == "sim" and "an old value is read                 noticed" in said
 
 

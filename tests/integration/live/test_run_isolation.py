@@ -72,7 +72,7 @@ def write_plan(
     plan = {
         "system": {"services": {"api": {"command": command, **(service or {})}, **(others or {})}},
         "workload": {"operations": {"ping": {"get": "/"}}},
-        "properties": [{"it answers": {"in the end": {"get": "/", "finds": 1}}}],
+        "properties": [{"name": "it answers", "eventually": {"get": "/", "expect": 1}}],
         "time_limit": "1s",
         "recovery_time": "0s",
         **plan,
@@ -235,7 +235,7 @@ def test_postgres_ignores_pg_variables_and_is_not_asked_for_tables_it_lacks() ->
     write_plan(
         system={"services": database},
         workload={"operations": {"add": {"sql": "insert into t values (1)"}}},
-        properties=[{"rows": {"in the end": {"sql": "select max(id) from t", "finds": 1}}}],
+        properties=[{"name": "rows", "eventually": {"sql": "select max(id) from t", "expect": 1}}],
     )
     done = run_plan("live", PGSSLMODE="require", PGTARGETSESSIONATTRS="standby")
     assert done.returncode == EXIT_OK, done.stdout
