@@ -38,6 +38,8 @@ def _identity(error: ErrorInfo) -> dict[str, Scalar]:
         "ended_by": "signal" if (fields.get("exit_status") or 0) < 0 else "",
         "output": normalize_message(fields.get("output", "")),
     }
+    if identity["function"].startswith("weaklink."):  # The exception's message may be reworded.
+        del identity["output"]
     if fatal := _FATAL_ERROR.search(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:]):
         identity["output"] = normalize_message(fatal[1] or fatal[2])
     if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.

@@ -46,6 +46,7 @@ from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_finding
 from weaklink.harness.store.run_directory import ask_inside, folder_name, load_outcome, write_json
 from weaklink.harness.store.run_result import RunResult, gist, judge
+from weaklink.harness.store.signature import Signature
 from weaklink.harness.store.triage import morning
 
 SHRINKING = {DriverMode.SIM: 60 * SECOND, DriverMode.LIVE: 600 * SECOND}  # per failure, at most
@@ -265,15 +266,17 @@ class _Campaign:
 
     def _undecided(self) -> list[str]:
         """Why nobody knows of some runs whether they went wrong; the most frequent reasons."""
-        causes: dict[str, list[Drawn]] = {}
+        groups: dict[Signature, tuple[str, list[Drawn]]] = {}
         for outcome, values in zip(self._outcomes, self._values, strict=True):
             if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failed:
                 for name, judged in outcome.results.items():
                     if judged.exit == EXIT_UNKNOWN:
-                        causes.setdefault(f"{name}: {judged.cause}", []).append(values)
+                        signature = Signature.from_finding(name, judged.verdict, judged.findings[0])
+                        _, runs = groups.setdefault(signature, (f"{name}: {judged.cause}", []))
+                        runs.append(values)
         return [
             f"unknown in {several(len(runs), 'run')}: {why}" + (f" (drawn: {all_})" if all_ else "")
-            for why, runs in sorted(causes.items(), key=lambda it: -len(it[1]))[:SHOWN]
+            for why, runs in sorted(groups.values(), key=lambda it: -len(it[1]))[:SHOWN]
             for all_ in [_shared(runs)]
         ]
 

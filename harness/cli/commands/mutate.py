@@ -231,7 +231,7 @@ class _Doubt:
     def _sound(self, plans: Sequence[Plan]) -> list[Plan]:
         """The plans that come out as they expect where nobody lies."""
         heard = self._runs([Piece(plan) for plan in plans])
-        self._trouble = next((one.run.failure for one in heard if one.run.failure), "")
+        self._trouble = next((one.run.headline for one in heard if one.run.failure), "")
         return [plan for plan, one in zip(plans, heard, strict=True) if one.run.exit == EXIT_OK]
 
     def _runs(self, work: Sequence[Piece]) -> list[Heard]:
