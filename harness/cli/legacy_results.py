@@ -30,9 +30,9 @@ from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, Weak
 from weaklink.harness.cli.execution import attempt, outcome_of
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.recheck import recheck_run
@@ -149,7 +149,7 @@ def _may_be_legacy(path: Path) -> bool:
 def _current_signature(folder: Path, run: _LegacyRun, may_replay: Callable[[Plan], bool]) -> str:
     """Return the current signature of a run's failure, or "" if it cannot be determined."""
     try:
-        plan = load_plan(folder / PLAN, ["test_count=1"], is_saved=True)
+        plan = read_plan(folder / PLAN, ["test_count=1"])
     except UserError:
         return ""
     check = next(iter(decisive(run.results)), "")  # Empty if the run ended with an error.

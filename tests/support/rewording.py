@@ -134,8 +134,8 @@ def _live_plans() -> dict[str, Any]:
 
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     from weaklink.harness.cli.execution import attempt
+    from weaklink.harness.plan.parser import read_plan
     from weaklink.harness.report import attribution
-    from weaklink.harness.runner.build import load_plan
     from weaklink.harness.runner.run_options import Retention, RunOptions
 
     checked: list[Any] = []
@@ -146,7 +146,7 @@ def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
                 retention=Retention.NONE,
                 on_checked=lambda *arguments: checked.append(arguments),
             )
-            run = attempt(load_plan(source, is_saved=True), options)
+            run = attempt(read_plan(source), options)
         if run.error:
             summary = {"attribution": attribution.for_error(run.error).who, "text": run.headline}
         else:

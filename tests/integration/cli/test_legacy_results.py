@@ -16,8 +16,8 @@ from weaklink.harness.cli import legacy_results
 from weaklink.harness.cli.execution import attempt
 from weaklink.harness.cli.legacy_results import convert_signatures, results_with_findings
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.campaign_stats import Tally
 from weaklink.harness.store.run_directory import decoded
@@ -41,7 +41,7 @@ def saved_run(name: str) -> Path:
 
 
 def saved_plan(name: str) -> Plan:
-    return load_plan(saved_run(name) / "plan.yaml", is_saved=True)
+    return read_plan(saved_run(name) / "plan.yaml")
 
 
 def known_failures() -> dict[str, Failure]:

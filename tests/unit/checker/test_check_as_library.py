@@ -15,7 +15,6 @@ from tests.support.paths import ROOT
 DOC = ROOT / "docs/how-to/library.md"
 
 USER = """
-from tests.support.paths import ROOT
 from weaklink import UNKNOWN, CasRegister, History, Model, Op, Result, check, load
 
 

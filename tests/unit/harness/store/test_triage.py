@@ -207,7 +207,7 @@ def test_results_do_not_grow_from_night_to_night(tmp_path: Path) -> None:
     own = run(results, -1, plan="b")
     campaign(results, 0, {"a": {LOST: 10}, "c": {STALE: 10}})
     example, shows_stale = sorted(results.glob("[ac]/*"))
-    known = {LOST: {"examples": [{"plan": f"a/{example.name}/plan.yaml"}]}}
+    known = {LOST: {"first": "", "examples": [{"plan": f"a/{example.name}/plan.yaml"}]}}
     write_json(results / FAILURES, known | {STALE: {"last": at(0).isoformat()}})
     (first,) = results.glob("nights/*")
     hostile = json.loads(first.read_text())
