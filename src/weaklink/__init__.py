@@ -73,6 +73,7 @@ if TYPE_CHECKING:
         LaunchSpec as LaunchSpec,
         NodeAddress as NodeAddress,
         NodeSettings as NodeSettings,
+        SimulationSupport as SimulationSupport,
         SupportsBackup as SupportsBackup,
         SupportsMembership as SupportsMembership,
         SupportsReadiness as SupportsReadiness,
@@ -146,7 +147,7 @@ _HOMES = {
     "harness.contracts.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"
     " SupportsBackup SupportsMembership SupportsReadiness SupportsRoles SupportsStateDump"
-    " SupportsUrl SupportsVersion",
+    " SupportsUrl SupportsVersion SimulationSupport",
     "harness.contracts.nemesis": "BumpClock Crash Cut FillDisk Kill Pause Role Shape SlowDisk"
     " StrobeClock View",
     "harness.contracts.state_machine": "CancelTimer Core Note Persist Send SetTimer dump_of",

@@ -158,8 +158,8 @@ def test_the_choices_that_a_run_keeps_give_its_history(
 
     history, choices = ran()
     assert {"delay", "sync"} <= {name.split()[1] for name in choices}
-    assert ran(choices=choices) == (history, choices)
-    ordinary, none = ran(choices={})
+    assert ran(schedule_choices=choices) == (history, choices)
+    ordinary, none = ran(schedule_choices={})
     assert ordinary != history and not none
 
 

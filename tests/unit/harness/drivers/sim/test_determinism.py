@@ -22,6 +22,7 @@ from weaklink.harness.runner import build
 from weaklink.harness.history.history import encode
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import bundled_plan
 
 def ran(name, seed, *settings):
     plan = load_plan(bundled_plan(name), [f"seed={seed}", *settings])
