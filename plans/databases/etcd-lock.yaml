@@ -5,7 +5,7 @@ description: >
   another, and when the member goes on, the first one's write is accepted. "etcd locks ... do not
   actually provide mutual exclusion": https://jepsen.io/analyses/etcd-3.4.3. The members that stand
   still are no leaders: a new leader gives every lease its whole time again.
-system: {name: etcd, timeout: 10s, patience: 15s, lease: 2}
+system: {name: etcd, timeout: 10s, lock_timeout: 15s, lease: 2}
 driver: live
 workload: {name: lease-lock, keys: 8, hold_time: 300ms}
 nemesis:

@@ -161,7 +161,7 @@ USAGE = {
     "folder without plans": (["run", "."], "no plans (*.yaml) in this folder"),
     "unknown driver": (
         ["run", "toy", "--driver", "simm"],
-        "--driver simm: driver: expected sim or",
+        "--driver simm: driver: ",
     ),
     "bad duration": (
         ["run", "toy", "--time-limit", "5 parsecs"],

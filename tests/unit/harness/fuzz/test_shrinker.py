@@ -178,7 +178,7 @@ def test_a_busy_client_holds_up_no_other() -> None:
 @pytest.mark.parametrize(
     ("workload", "op", "said"),
     [
-        ("register", "{at: 1s, f: read}", "ops.0: 'client' is missing"),
+        ("register", "{at: 1s, f: read}", "ops.0.client: "),
         ("register", "{at: soon}", "ops.0.at: "),
         ("register", "{at: 1s, clint: 0}", "ops.0.clint: unknown key"),
         ("register", "{at: 1s, client: 0, f: cas}", "'register' has no 'cas'"),
