@@ -19,7 +19,7 @@ def test_nodes_that_need_n1_are_started_after_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def started(options: Mapping[str, Any], nodes: int) -> init.Seen:
-        if options.get("first") != "n1":
+        if options.get("bootstrap_node") != "n1":
             raise InfrastructureError(
                 "node n3 ended before it was ready", code=ErrorCode.NODE_START_FAILED
             )

@@ -224,7 +224,7 @@ def test_a_low_limit_on_open_files_is_raised_or_reported() -> None:
 def test_root_without_namespaces_is_told_how_to_start_a_program_that_refuses_root(
     driver: str,
 ) -> None:
-    write_plan(service={"refuses_root": True})
+    write_plan(service={"run_as_non_root": True})
     done = run_plan(driver, prefix=CONFINED)
     assert done.returncode == EXIT_BROKEN and "--user" in done.stdout
 

@@ -16,6 +16,7 @@ from typing import Any, get_args, get_type_hints
 
 import msgspec
 import pytest
+import yaml
 
 from tests.support.builders.programs import client_options, make_program, option_errors
 from tests.support.paths import ROOT
@@ -534,3 +535,10 @@ def test_a_module_that_a_command_names_is_found_where_weaklink_runs(
         assert modules(command.split()) == {"PYTHONPATH": str(tmp_path)}
     assert modules(["uvicorn", "other:app"]) == {"PYTHONPATH": ""}
     assert modules(["uv", "run", "app.py"]) == {"PYTHONPATH": "", "UV_PROJECT": str(tmp_path)}
+
+
+@pytest.mark.parametrize("table", [protocol_detection.BY_LINES, protocol_detection.BY_HTTP])
+def test_detected_protocols_are_valid_program_options(table: str) -> None:
+    for entry in yaml.safe_load(table):
+        options = {key: value for key, value in entry.items() if key not in ("speaks", "workload")}
+        assert make_program(command=["x", "{client}"], **options).supports
