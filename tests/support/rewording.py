@@ -30,7 +30,7 @@ _WORD = re.compile(r"\{[^{}]*\}|%\w|(?P<word>[A-Za-z]+)")  # Format placeholders
 _IDENTIFIERS = re.compile(
     r"(strong (session )?|strict )?(serializable|snapshot isolation|parallel snapshot isolation"
     r"|read \w+|monotonic atomic view|repeatable read|cursor stability)"
-    r"|in the end|at (least|most)( once)?| with "
+    r"|at (least|most)( once)?| with "
 )
 
 
@@ -74,7 +74,8 @@ def install_import_hook() -> None:
     get_original_code = SourceFileLoader.get_code
 
     def get_code(loader: SourceFileLoader, fullname: str) -> CodeType | None:
-        if not fullname.startswith("weaklink."):
+        # The rename tables contain former plan keys such as "in the end", which are not prose.
+        if not fullname.startswith("weaklink.") or fullname.endswith("renames"):
             return get_original_code(loader, fullname)
         tree = _Rewriter().visit(ast.parse(loader.get_data(loader.path)))
         return compile(tree, loader.path, "exec", dont_inherit=True)

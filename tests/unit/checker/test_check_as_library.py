@@ -91,8 +91,8 @@ def test_what_the_users_file_does_it_does_right(project: Path) -> None:
     (project / "user.py").write_text(USER)
     line = '{"index":0,"time":0,"process":0,"type":"invoke","f":"read","value":null}'
     (project / "h.jsonl").write_text(line + "\n")
-    found = python(project, "-c", "import user; print(user.verdicts('h.jsonl'))")
-    assert found.strip() == "['valid', 'valid', 'valid']"
+    found = python(project, "-c", "import user; print(*user.verdicts('h.jsonl'))")
+    assert found.strip() == "valid valid valid"
 
 
 def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> None:
