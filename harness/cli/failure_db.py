@@ -19,6 +19,7 @@ from weaklink.harness.cli.terminal import say
 from weaklink.harness.fuzz.cluster_config import VARIED, takes_any_nodes
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_saved_plan
+from weaklink.harness.runner.system_config import effective_system
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.ownership import FAILURE_DATABASE, check_replaceable
 from weaklink.harness.store.run_directory import (
@@ -67,7 +68,7 @@ def saved(results: Path, plans: Sequence[Plan]) -> Iterator[Saved]:
     """Examples of the earlier failures of what these plans test, those seen last first."""
     known = _load(results / FAILURES).items()
     for name, failure in sorted(known, key=lambda item: item[1].last, reverse=True):
-        if failure.system in {plan.system.name for plan in plans}:
+        if failure.system in {effective_system(plan).name for plan in plans}:
             for example in failure.examples:
                 plan = _plan_of(results / example.plan)
                 if plan and is_asked_for(plan, plans):
@@ -87,12 +88,12 @@ def _plan_of(path: Path) -> Plan | None:
 def is_asked_for(plan: Plan, plans: Sequence[Plan]) -> bool:
     """Whether these plans promise what this one does: else it tells of another system, of one that
     is broken on purpose, or of what nobody expects now. `explore` mixes the options of systems."""
-    alike = [other for other in plans if other.system.name == plan.system.name]
-    options = plan.system.options
-    names = {*options, *(name for other in alike for name in other.system.options)}
+    system = effective_system(plan)
+    alike = [other for other in plans if effective_system(other).name == system.name]
+    options = [effective_system(other).options for other in alike]
+    names = {*system.options, *(name for other in options for name in other)}
     return any(_promise(plan) == _promise(other) for other in alike) and all(
-        any(other.system.options.get(name) == options.get(name) for other in alike)
-        for name in names
+        any(other.get(name) == system.options.get(name) for other in options) for name in names
     )
 
 
@@ -134,7 +135,7 @@ def link(results: Path, name: str, address: str) -> None:
 def _now(one: FailedRuns, known: Failure | None, results: Path, *, is_unseen: bool) -> Failure:
     """What is known of a failure now."""
     first, last, new = one.runs[0], one.runs[-1], len(one.runs) - one.counted
-    now = Failure(first.started, last.started, new, one.plan.system.name)
+    now = Failure(first.started, last.started, new, effective_system(one.plan).name)
     if known:
         now.first, now.count, now.link = known.first or now.first, known.count + new, known.link
         now.former_signatures = known.former_signatures

@@ -38,6 +38,7 @@ from weaklink.harness.runner.process_pool import carry_out
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_signature
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.system_config import effective_system
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_finding
 from weaklink.harness.store.ownership import FAILURE_DATABASE, RUN_DIRECTORY_NAME, check_replaceable
@@ -104,8 +105,8 @@ def has_same_components(plan: Plan, others: Sequence[Plan]) -> bool:
     """Return whether one of `others` runs the same code as `plan`, in the same place."""
 
     def components(one: Plan) -> tuple[object, ...]:
-        tested = one.system, one.workload, one.nemesis, one.checkers, one.properties, one.overrides
-        return *tested, one.driver, one.driver_options, one.hosts
+        tested = one.workload, one.nemesis, one.checkers, one.properties, one.overrides
+        return effective_system(one), *tested, one.driver, one.driver_options, one.hosts
 
     return any(components(plan) == components(other) for other in others)
 

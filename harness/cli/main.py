@@ -354,6 +354,15 @@ def validate(plans: Plans, driver: Driver = None, set_: Sets = None) -> int:
 
 
 @app.command()
+def schema() -> int:
+    """Print the JSON Schema of plans, for completion and checking in editors."""
+    from weaklink.harness.runner.plan_schema import format_plan_schema
+
+    typer.echo(format_plan_schema(), nl=False)
+    return 0
+
+
+@app.command()
 def shrink(
     run: Run,
     budget: Annotated[str, typer.Option(help="how long to go on, such as 60s")] = "60s",

@@ -7,11 +7,17 @@ from __future__ import annotations
 
 import os
 import re
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.errors import (
+    PlanDeprecationWarning,
+    PlanError,
+    SourceLocation,
+    ValidationIssue,
+)
 from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.plan.rename_rules import Renamer
@@ -48,13 +54,19 @@ class ParsedPlan(NamedTuple):
             system or workload.
         tree: The YAML tree, which locates errors.
         issues: The problems that were found.
-        warnings: One line for each deprecated spelling.
+        deprecations: One line for each deprecated spelling.
     """
 
     plan: Plan | None
     tree: Tree
     issues: list[ValidationIssue]
-    warnings: list[str]
+    deprecations: list[str]
+
+    def warn(self) -> ParsedPlan:
+        """Issue a PlanDeprecationWarning for each deprecated spelling, and return `self`."""
+        for message in self.deprecations:
+            warnings.warn(message, PlanDeprecationWarning, stacklevel=3)
+        return self
 
     def require_valid(self, errors: Sequence[OptionError] = ()) -> Plan:
         """Return the plan, or raise PlanError with the parser's issues and the given `errors`."""

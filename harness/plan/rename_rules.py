@@ -21,7 +21,7 @@ from weaklink.harness.base.errors import SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, format_path
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.plan.schema import IMPLIED_SYSTEMS, IMPLIED_WORKLOADS, PROGRAM, SERVICES
-from weaklink.harness.plan.tunables import setting_prefix
+from weaklink.harness.plan.tunables import own_name, setting_prefix
 from weaklink.harness.plan.yaml_source import Tree
 
 
@@ -134,8 +134,16 @@ class Renamer:
                 old key replaces the value under the new key; otherwise, using both is an error.
         """
         self._override = override
+        # Most plans have no old keys, so skip those rules without matching their paths.
+        keys = {str(key) for _, key, _ in _select(self._root, "**")}
+        keys |= {own_name(key) for key in keys}
+        relevant = [
+            rule
+            for rule in self._rules
+            if not isinstance(rule, RenamedKey) or rule.path.rpartition(".")[2] in keys
+        ]
         for scope in Scope:
-            rules = [rule for rule in self._rules if rule.scope is scope]
+            rules = [rule for rule in relevant if rule.scope is scope]
             system = _name_of(self._root.child("system"), Scope.SYSTEM)
             workload = _name_of(self._root.child("workload"), Scope.WORKLOAD)
             rules = [rule for rule in rules if not rule.systems or system in rule.systems]

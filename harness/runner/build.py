@@ -6,7 +6,6 @@ functions that build a plan import the `module:factory` components that it names
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -16,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import (
-    PlanDeprecationWarning,
     PlanError,
     SourceLocation,
     ValidationIssue,
@@ -80,24 +78,17 @@ def load_plan(source: PlanSource, overrides: Sequence[str | Override] = ()) -> P
     Raises:
         PlanError: With every problem, each with its line and its path.
     """
-    return _build_parsed(_parse_and_warn(source, overrides), imports_plugins=False).plan
+    return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=False).plan
 
 
 def load_built_plan(source: PlanSource, overrides: Sequence[str | Override] = ()) -> BuiltPlan:
     """Like `load_plan`, but also import and validate user-defined components, for a run."""
-    return _build_parsed(_parse_and_warn(source, overrides), imports_plugins=True).built()
+    return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=True).built()
 
 
 def load_saved_plan(path: Path, overrides: Sequence[str | Override] = ()) -> BuiltPlan:
     """Like `load_built_plan`, but without warnings: the user did not write a saved plan."""
     return _build_parsed(parse_plan(path, overrides), imports_plugins=True).built()
-
-
-def _parse_and_warn(source: PlanSource, overrides: Sequence[str | Override]) -> ParsedPlan:
-    parsed = parse_plan(source, overrides)
-    for warning in parsed.warnings:
-        warnings.warn(warning, PlanDeprecationWarning, stacklevel=3)
-    return parsed
 
 
 def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:

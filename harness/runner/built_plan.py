@@ -25,6 +25,7 @@ from weaklink.harness.plan.schema import Named, Plan, package_names
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.plan_info import settings_of
 from weaklink.harness.runner.system_config import (
+    effective_system,
     effective_traits,
     log_rules,
     path_in_plan,
@@ -168,13 +169,12 @@ class PlanBuilder:
 
     def _build_faults(self, system: System | None) -> None:
         plan = self.plan
-        if system is None and effective_traits(plan).has_services:
-            return  # Targets name services, whose nodes are not known.
+        services = system.services if system else _placeholder_services(plan)
         for index, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
             if not self._may_build(fault.name):
                 continue
-            if system and system.services:
-                fault = replace(fault, options=spelled_out(fault.options, system.services))
+            if services:
+                fault = replace(fault, options=spelled_out(fault.options, services))
             package = self._try(
                 ("nemesis", index), components.build_fault, plan, fault, index, name
             )
@@ -225,3 +225,11 @@ class PlanBuilder:
                 if errors and not PlanBuilder(plain, imports_plugins=self._imports_plugins).errors:
                     return errors
         return []
+
+
+def _placeholder_services(plan: Plan) -> dict[str, list[NodeId]]:
+    """Give each service of an invalid system one node, so that faults can still be validated."""
+    services = effective_traits(plan).has_services and effective_system(plan).options.get(
+        "services"
+    )
+    return {name: [f"{name}1"] for name in services} if isinstance(services, Mapping) else {}

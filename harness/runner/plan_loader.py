@@ -17,8 +17,8 @@ from weaklink.harness.base.errors import (
     ValidationIssue,
     nearest,
 )
-from weaklink.harness.base.options import OptionCode
-from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
+from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import hidden
 from weaklink.harness.plan.yaml_source import Override
@@ -62,27 +62,39 @@ class Flags(Struct, frozen=True):
         return [*self.sets, *from_flags]
 
 
-def options(sets: Sequence[str], under: str, known: Sequence[str] | None = None) -> dict[str, Any]:
-    """What `--set system.bug=x` sets under "system", of these options if they are `known`; raises
-    UserError.
+def options_from_flags(
+    sets: Sequence[str], section: str, system: str = "toy", struct: type[Options] | None = None
+) -> dict[str, Any]:
+    """Return the options that `--set` flags give to a command that has no plan.
 
-    >>> options(["system.session_timeout=5s"], "system")
+    Old keys are translated as in a plan. Variables are not expanded.
+
+    >>> options_from_flags(["system.session_timeout=5s"], "system", "zookeeper")
     {'session_timeout': '5s'}
-    """
-    import yaml
 
-    values: dict[str, Any] = {}
+    Args:
+        sets: The arguments of the flags.
+        section: The part of a plan that they may change: "system" or "driver_options".
+        system: The name of the system, which determines the old keys that apply.
+        struct: If given, each option is validated against it.
+
+    Raises:
+        UserError: If a flag is malformed, or sets anything outside of `section`.
+    """
+    options: dict[str, Any] = {}
+    base = {"system": system, "workload": "register"}
     for text in sets:
-        field, equals, value = text.partition("=")
-        place, _, name = field.partition(".")
-        if not equals or place != under or not name or (known is not None and name not in known):
-            names = "" if known is None else f", OPTION being one of {', '.join(known)}"
-            raise UserError(f"--set {text}: expected {under}.OPTION=VALUE{names}")
-        try:
-            values[name] = yaml.safe_load(value)
-        except yaml.YAMLError as error:
-            raise UserError(f"--set {text}: not a YAML value") from error
-    return values
+        parsed = parse_plan(base, [text.replace("${", "$${")]).warn()
+        parsed.require_valid()
+        changed = parsed.tree.plain().get(section)
+        if not isinstance(changed, dict) or not text.partition("=")[0].count("."):
+            raise UserError(f"--set {text}: expected {section}.OPTION=VALUE")
+        changed.pop("name", None)
+        if struct is not None:
+            errors = convert_fields(struct, changed)[1]
+            parsed.require_valid(OptionErrors(errors).under(section).errors)
+        options |= changed
+    return options
 
 
 def duration_of(flag: str, text: str) -> Nanos:

@@ -60,7 +60,15 @@ if TYPE_CHECKING:
     from weaklink.checker.zookeeper import ZooKeeperGuarantee as ZooKeeperGuarantee
     from weaklink.harness.api import run as run, world as world
     from weaklink.harness.base.durations import SECOND as SECOND, duration as duration
-    from weaklink.harness.base.errors import InvariantViolated as InvariantViolated
+    from weaklink.harness.base.errors import (
+        InvariantViolated as InvariantViolated,
+        PlanDeprecationWarning as PlanDeprecationWarning,
+    )
+    from weaklink.harness.base.options import (
+        Duration as Duration,
+        OptionError as OptionError,
+        Options as Options,
+    )
     from weaklink.harness.client.coroutine import Ask as Ask, Script as Script, Sleep as Sleep
     from weaklink.harness.contracts.checker import Result as Result, Verdict as Verdict
     from weaklink.harness.contracts.external_system import (
@@ -153,7 +161,8 @@ _HOMES = {
     "harness.contracts.state_machine": "CancelTimer Core Note Persist Send SetTimer dump_of",
     "harness.contracts.system": "StateMachineSystem System SystemCapabilities for_plans",
     "harness.contracts.workload": "Workload",
-    "harness.base.errors": "InvariantViolated",
+    "harness.base.errors": "InvariantViolated PlanDeprecationWarning",
+    "harness.base.options": "Duration OptionError Options",
     "harness.history.history": "History dump_jsonl",
     "harness.api": "run world",
     "harness.history.op": "Op fail info invoke ok",

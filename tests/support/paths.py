@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -13,3 +14,9 @@ def bundled_system_plans(pattern: str = "*.yaml") -> list[Path]:
     directories = ("craq", "demo", "faults", "raft", "zookeeper")
     paths = (path for name in directories for path in (ROOT / "plans" / name).glob(pattern))
     return sorted(paths, key=lambda path: path.name)
+
+
+def repository_plans() -> list[Path]:
+    """Return every plan file of the project, without the saved runs in tests/data."""
+    paths = [path for top in ("plans", "bench", "docs") for path in (ROOT / top).rglob("*.yaml")]
+    return sorted(path for path in paths if re.search(r"^workload:", path.read_text(), re.M))

@@ -26,7 +26,7 @@ def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
     """Print what each host can do, or this machine where none is named; returns 255 where a host
     cannot be used."""
     access = convert_options(
-        SshOptions, plan_loader.options(sets, "driver_options", SshOptions.__struct_fields__)
+        SshOptions, plan_loader.options_from_flags(sets, "driver_options", struct=SshOptions)
     )
     code = EXIT_OK
     for place, host in enumerate(hosts or [HERE]):

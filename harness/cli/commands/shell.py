@@ -101,7 +101,7 @@ def _of_plan(path: str, nodes: int | None, sets: Sequence[str], hosts: str | Non
 
 def _named(name: str, nodes: int | None, sets: Sequence[str], hosts: str | None) -> _Asked:
     """A system by its name."""
-    options = plan_loader.options(sets, "system")
+    options = plan_loader.options_from_flags(sets, "system", name)
     if name in PROGRAMS and not options:
         raise UserError(f"{name}: which program? {program()} shell {PROGRAMS[name]}")
     spec = SystemSpec(name, 3 if nodes is None else nodes, options)

@@ -1,0 +1,236 @@
+"""Conversion between plain data and option structs."""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Mapping
+from enum import StrEnum
+from functools import partial
+from typing import Annotated, Any, Literal
+
+import pytest
+from msgspec import UNSET, Meta, UnsetType, field
+
+from tests.support.options import option_errors
+from tests.support.paths import ROOT
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.options import (
+    Count,
+    Duration,
+    ExtraKeys,
+    OneOrMany,
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    Options,
+    Period,
+    PositiveDuration,
+    Probability,
+    Scalar,
+    SignedDuration,
+    convert_options,
+    convert_value,
+    default_options,
+    dump_options,
+    options_type,
+)
+
+
+class Color(StrEnum):
+    RED = "red"
+    BLUE = "blue"
+
+
+class Get(Options):
+    get: str
+    retries: int = 0
+
+
+class Sql(Options):
+    sql: str
+    retries: int = 0
+
+
+class Range(Options):
+    low: int = 0
+    high: int = 9
+
+    def __post_init__(self) -> None:
+        if self.low > self.high:
+            raise OptionError(("low",), "exceeds `high`", OptionCode.CONFLICT)
+
+
+Hex = Annotated[int, Scalar("a hex number", {"type": "string"}, partial(int, base=16), hex)]
+
+
+class Example(Options):
+    timeout: Duration = SECOND
+    keys: Count  # A required field may follow an optional one.
+    color: Color = Color.RED
+    mask: Hex = 0
+    names: OneOrMany[str] = ()
+    ranges: Mapping[str, Range] = {}
+    request: Get | Sql | None = None
+    limit: int | bool | UnsetType = UNSET
+    start: Duration = field(default=0, name="from")
+
+
+class Open(Options):
+    total: int = 0
+    others: ExtraKeys[Period] = field(default_factory=dict)
+
+
+DATA = {
+    "timeout": "250ms",
+    "keys": 3,
+    "color": "blue",
+    "mask": "0xff",
+    "names": ["a", "b"],
+    "ranges": {"a": {"low": 1}},
+    "request": {"sql": "select 1"},
+    "limit": False,
+    "from": "2s",
+}
+
+
+def test_data_is_converted_and_dumped_back() -> None:
+    options = convert_options(Example, DATA)
+    assert options == Example(
+        timeout=250 * MS,
+        keys=3,
+        color=Color.BLUE,
+        mask=255,
+        names=("a", "b"),
+        ranges={"a": Range(low=1)},
+        request=Sql(sql="select 1"),
+        limit=False,
+        start=2 * SECOND,
+    )
+    assert dump_options(options) == DATA
+
+
+def test_defaults_are_dumped_only_on_request() -> None:
+    defaults = default_options(Example)
+    assert (defaults["timeout"], defaults["color"]) == ("1s", "red")
+    assert defaults.keys().isdisjoint({"keys", "limit"})
+    assert dump_options(Example(keys=1)) == {"keys": 1}
+    assert dump_options(Example(keys=1), omit_defaults=False) == {"keys": 1, **defaults}
+
+
+def test_all_errors_are_reported_with_their_paths() -> None:
+    data = {
+        "timeot": "1s",
+        "color": "green",
+        "mask": "xyz",
+        "names": ["a", 1, None],
+        "ranges": {"a": {"low": 10}, "b": {"hi": 1}},
+    }
+    assert option_errors(convert_options, Example, data) == [
+        ("timeot", "unknown-key"),
+        ("color", "invalid-value"),
+        ("mask", "invalid-value"),
+        ("names.1", "wrong-type"),
+        ("names.2", "wrong-type"),
+        ("ranges.a.low", "conflict"),
+        ("ranges.b.hi", "unknown-key"),
+        ("keys", "missing-key"),
+    ]
+
+
+@pytest.mark.parametrize(("data", "meant"), [({"kes": 1}, "keys"), ({"color": "blu"}, "blue")])
+def test_misspelling_gets_a_suggestion(data: dict[str, Any], meant: str) -> None:
+    with pytest.raises(OptionErrors) as raised:
+        convert_options(Example, data)
+    assert repr(meant) in raised.value.errors[0].message
+
+
+@pytest.mark.parametrize(
+    ("annotation", "data", "value"),
+    [
+        (Duration, 0, 0),
+        (Duration, 1.5, 1500 * MS),
+        (Period, "1ms", MS),
+        (SignedDuration, "-2s", -2 * SECOND),
+        (SignedDuration, -2, -2 * SECOND),
+        (Probability, 1, 1.0),
+        (OneOrMany[Duration], "1s", (SECOND,)),
+        (tuple[str, Duration], ["a", 1], ("a", SECOND)),
+        (Literal["all"] | Count, 2, 2),
+        (Annotated[Duration | None, Meta(le=SECOND)], None, None),
+    ],
+)
+def test_valid_value(annotation: Any, data: object, value: object) -> None:
+    converted = convert_value(annotation, data)
+    assert converted == value and type(converted) is type(value)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "data", "code"),
+    [
+        (int, True, "wrong-type"),
+        (int, 1.0, "wrong-type"),
+        (bool, 1, "wrong-type"),
+        (str, 1, "wrong-type"),
+        (Literal[1], True, "wrong-type"),
+        (float, float("nan"), "out-of-range"),
+        (Duration, True, "wrong-type"),
+        (Duration, "10", "invalid-value"),
+        (Duration, -1, "out-of-range"),
+        (PositiveDuration, "0s", "out-of-range"),
+        (Period, "999us", "out-of-range"),
+        (SignedDuration, "-1us", "out-of-range"),
+        (Annotated[Duration, Meta(le=SECOND)], "2s", "out-of-range"),
+        (Probability, 1.01, "out-of-range"),
+        (Count, 0, "out-of-range"),
+        (Annotated[list[int], Meta(min_length=1)], [], "out-of-range"),
+        (Annotated[str, Meta(pattern="^a")], "b", "invalid-value"),
+        (tuple[int, int], [1], "invalid-value"),
+        (Literal["all"] | Count, 0, "out-of-range"),
+        (Range, [], "wrong-type"),
+    ],
+)
+def test_invalid_value(annotation: Any, data: object, code: str) -> None:
+    assert option_errors(convert_value, annotation, data) == [("", code)]
+
+
+@pytest.mark.parametrize(
+    ("data", "errors"),
+    [
+        ({"sql": "x", "retries": "x"}, [("retries", "wrong-type")]),
+        ({"sql": "x", "retrys": 1}, [("retrys", "unknown-key")]),
+        ({"sqll": "x"}, [("sqll", "unknown-key")]),
+        ({"retries": 1}, [("", "missing-key")]),
+    ],
+)
+def test_union_reports_the_errors_of_the_closest_struct(data: object, errors: object) -> None:
+    assert option_errors(convert_value, Get | Sql, data) == errors
+
+
+def test_extra_keys_are_collected_and_validated() -> None:
+    options = convert_options(Open, {"total": 1, "a": "1s"})
+    assert (options.others, dump_options(options)) == ({"a": SECOND}, {"a": "1s", "total": 1})
+    assert option_errors(convert_options, Open, {"a": 0}) == [("a", "out-of-range")]
+
+
+def test_options_type_reads_only_the_annotation_of_options() -> None:
+    def function(options: Range, other: NotImported) -> None: ...  # noqa: F821
+
+    def untyped(options: Mapping[str, Any]) -> None: ...
+
+    class Component:
+        def __init__(self, nodes: int, options: Range) -> None: ...
+
+    assert options_type(function) is options_type(partial(function, other=1)) is Range
+    assert options_type(Component) is Range
+    assert options_type(untyped) is options_type(dict) is None
+
+
+def test_errors_survive_pickling() -> None:
+    errors = OptionError(("a", 0), "text", OptionCode.CONFLICT).under("b")
+    (copy,) = pickle.loads(pickle.dumps(errors)).errors
+    assert (copy.path, copy.message, copy.code) == (("b", "a", 0), "text", "conflict")
+
+
+def test_every_code_is_documented() -> None:
+    page = (ROOT / "docs" / "reference" / "codes.md").read_text()
+    assert [code for code in OptionCode if f"`{code}`" not in page] == []
