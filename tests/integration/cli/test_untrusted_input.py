@@ -238,11 +238,11 @@ def test_a_report_is_new_files_in_place_of_the_old(folder: Path) -> None:
     drawn = [path for path in Path("results").resolve().rglob("*") if path.suffix in DRAWN]
     assert len(drawn) > 6
     for number, path in enumerate(drawn):
-        path.write_text("mine")
+        path.write_bytes(path.read_bytes() + b"mine")  # still recognizable as Weaklink's
         os.link(path, folder / f"mine{number}")
     assert main(["report", "latest"]) == 0
-    assert {path.read_text() for path in folder.glob("mine*")} == {"mine"}
-    assert not [path for path in drawn if path.read_bytes() == b"mine"]
+    assert {path.read_bytes()[-4:] for path in folder.glob("mine*")} == {b"mine"}
+    assert not [path for path in drawn if path.read_bytes().endswith(b"mine")]
 
 
 def test_lists_runs_and_pictures_are_written_through_no_link(
