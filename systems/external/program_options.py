@@ -42,6 +42,10 @@ _PORTS_SCHEMA = {
     "contains": {"const": CLIENT_PORT},
 }
 PortNames = Annotated[list[str], Scalar("a list of port names", _PORTS_SCHEMA, _parse_ports)]
+NodeFilePath = Annotated[
+    str,
+    Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$)).+", title="a relative path without `..`"),
+]
 HostAndPort = Annotated[
     str, Meta(pattern=r"^[^:\s]+:\d{1,5}$", title="an address such as 127.0.0.1:5432")
 ]
@@ -119,7 +123,7 @@ class ProgramOptions(Options):
     command: Annotated[Command, Meta(min_length=1)]
     client: ClientOptions | None = None
     ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
-    files: dict[str, str] | None = None
+    files: dict[NodeFilePath, str] | None = None
     environment: dict[str, str] | None = None
     peer_format: str = "{node}={address}:{client}"
     peer_separator: str = ","

@@ -15,8 +15,9 @@ from typing import Any
 import pytest
 import yaml
 
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_USAGE
 from weaklink.harness.drivers.live.hosts import shared_memory, unshare
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 
 WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
 DRIVERS = ("live", "sim")
@@ -84,7 +85,9 @@ def run_plan(
     driver: str, *options: str, prefix: tuple[str, ...] = (), **variables: str
 ) -> subprocess.CompletedProcess[str]:
     command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver, *options]
-    return subprocess.run(command, env={**os.environ, **variables}, capture_output=True, text=True)
+    done = subprocess.run(command, env={**os.environ, **variables}, capture_output=True, text=True)
+    assert "deprecated" not in done.stderr, done.stderr
+    return done
 
 
 def wait_until(condition: Callable[[], object]) -> None:
@@ -131,8 +134,6 @@ def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -
 @pytest.fixture
 def short_tmpdir() -> Iterator[Path]:
     """A directory whose path is short enough for the simulator's socket."""
-    from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
-
     with ScratchDirectory("t", "/tmp") as path:
         yield path
 
@@ -188,8 +189,29 @@ def test_shared_memory_that_existed_before_the_run_is_kept() -> None:
 def test_plan_files_cannot_replace_a_file_outside_the_node_directory() -> None:
     Path("mine.conf").write_text("mine")
     write_plan(service={"files": {"../../../../mine.conf": "x"}})
+    assert run_plan("live").returncode == EXIT_USAGE
+
+    # Validation cannot see a link that the node or an earlier incarnation has made.
+    write_plan(
+        f"os.rename('conf', 'old'); os.symlink({str(Path.cwd())!r}, 'conf')",
+        {"files": {"conf/mine.conf": "x"}},
+        nemesis=[{"fault": "kill", "at": "100ms", "duration": "100ms"}],
+    )
     assert run_plan("live").returncode != EXIT_OK
+    assert Path("results/latest/api1/conf").is_symlink()
     assert Path("mine.conf").read_text() == "mine"
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_a_trigger_pattern_that_backtracks_ends_the_run(driver: str) -> None:
+    write_plan(
+        "Handler = BaseHTTPRequestHandler; "
+        "Handler.log_request = lambda *_: print('a' * 200 + '!', flush=True)",
+        nemesis=[{"fault": "kill", "trigger": {"logs": "^(a|aa)+$"}, "duration": "1s"}],
+        time_limit="1h",
+    )
+    done = run_plan(driver)
+    assert done.returncode == EXIT_USAGE and "^(a|aa)+$" in done.stderr, done.stdout
 
 
 @pytest.mark.skipif(not unshare.has_rights(), reason="mounting needs root")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import subprocess
@@ -115,6 +116,27 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
 def test_what_nodes_log_and_assert_there_is_judged_here(there: Sshds, tmp_path: Path) -> None:
     plan = load_plan(talkers("broken") | {"driver": "live", "hosts": [*there.hosts]})
     assert_is_broken(run_plan(plan, RunOptions(results=tmp_path)))
+
+
+def test_remote_nodes_do_not_inherit_the_login_environment_and_their_commands_are_logged(
+    there: Sshds, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    service = {"command": ["sh", "-c", "env; sleep 100"], "environment": {"NAMED": "1"}}
+    plan = {
+        "system": {"services": {"worker": service}},
+        "workload": {"operations": {"nothing": {"run": ["true"]}}},
+        "properties": [{"name": "runs", "always": {"run": ["echo", "1"], "expect": {"equals": 1}}}],
+        "driver": "live",
+        "hosts": [*there.hosts][:1],
+        "time_limit": "1s",
+        "recovery_time": "0s",
+    }
+    with caplog.at_level(logging.DEBUG, "weaklink"):
+        result = run_plan(load_plan(plan), RunOptions(results=tmp_path))
+    assert result.folder
+    log = (result.folder / "worker1/node.log").read_text()
+    assert "NAMED=1" in log and "HOME=/tmp/weaklink-" in log and "SSH_CONNECTION" not in log
+    assert any(line.startswith("ssh://") and "sleep 100" in line for line in caplog.messages)
 
 
 def test_host_that_falls_silent_is_lost_after_a_while(there: Sshds, tmp_path: Path) -> None:
