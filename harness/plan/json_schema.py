@@ -68,7 +68,11 @@ class SchemaBuilder:
             case MappingShape():
                 keys = _leaf_schema(shape.key)  # Variables are not expanded in keys.
                 names = {} if keys == {"type": "string"} else {"propertyNames": keys}
-                return {"type": "object", **names, "additionalProperties": self.build(shape.value)}
+                value = self.build(shape.value)
+                # Editors complete only the keys that are listed as properties.
+                if isinstance(shape.key, ConstrainedShape) and shape.key.meta.examples:
+                    names["properties"] = dict.fromkeys(shape.key.meta.examples, value)
+                return {"type": "object", **names, "additionalProperties": value}
             case ConstrainedShape() if not _is_leaf(shape):
                 return _constrain(self.build(shape.inner), shape.meta)
         return _allow_variables(_leaf_schema(shape))

@@ -190,3 +190,10 @@ def test_schema_and_validator_agree_on_mutated_plans(
             disagreements.append(f"only the validator rejects {label}")
     assert disagreements == []
     assert rejected > 20
+
+
+def test_schema_lists_the_usual_operations_of_a_client() -> None:
+    client = json.loads(SCHEMA_FILE.read_text())["definitions"]["ClientOptions"]
+    for protocol in ("http", "redis", "text"):
+        operations = client["properties"][protocol]["anyOf"][0]
+        assert operations["properties"]["cas"] == operations["additionalProperties"]
