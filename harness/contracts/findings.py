@@ -32,6 +32,11 @@ class Finding(Struct, frozen=True, omit_defaults=True):
     identity: dict[str, Scalar] = {}
     details: dict[str, Any] = {}
 
+    def __post_init__(self) -> None:
+        for name, value in self.identity.items():
+            if not isinstance(value, Scalar):
+                raise TypeError(f"identifying field {name!r} must be a str, int or bool: {value!r}")
+
     def __str__(self) -> str:
         return self.message
 

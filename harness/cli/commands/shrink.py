@@ -21,7 +21,11 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_WRONG
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import attempt, outcome_of
-from weaklink.harness.cli.legacy_results import results_with_findings
+from weaklink.harness.cli.legacy_results import (
+    convert_signatures,
+    has_same_components,
+    results_with_findings,
+)
 from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -119,6 +123,7 @@ def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
     begun, seconds = time.monotonic(), limit / SECOND
     stored = load_run(folder)
     plan = build.load_saved_plan(folder / "plan.yaml").plan
+    convert_signatures(results, partial(has_same_components, others=[plan]))
     looked, wrong = _shown(folder, plan, results_with_findings(folder, plan))
     took = stored.results.get("duration_s", 0.0)
     if not plan.driver.deterministic:  # some time is for the runs of the smallest plan

@@ -5,8 +5,10 @@ from __future__ import annotations
 import ast
 import re
 
+import pytest
+
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.findings import Code
+from weaklink.harness.contracts.findings import Code, Finding
 
 SOURCES = {
     path.relative_to(ROOT): path.read_text()
@@ -52,3 +54,8 @@ def test_every_code_is_used() -> None:
 def test_finding_separates_identifying_fields_from_details() -> None:
     finding = Code.TRANSACTION_ANOMALY.finding("text", anomaly="G1a", pattern=None, index=0)
     assert (finding.identity, finding.details) == ({"anomaly": "G1a"}, {"index": 0})
+
+
+def test_identifying_fields_must_be_scalars() -> None:
+    with pytest.raises(TypeError, match="nodes"):
+        Finding("silent", "text", {"nodes": ["n1"]})  # type: ignore[dict-item]
