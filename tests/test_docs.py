@@ -140,7 +140,7 @@ def shape(text: str) -> str:
 def test_command_is_right(command: Command, reader: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its options, plans and models exist."""
     save_examples(command.page, reader)
-    words = shlex.split(command.line.partition(" < ")[0])
+    words = shlex.split(re.split(" [<>] ", command.line)[0])
     if words[0] == "make":
         subprocess.run(["make", "-n", *words[1:]], cwd=ROOT, check=True, capture_output=True)
     while words and re.fullmatch(r"\w+=.*", words[0]):

@@ -356,9 +356,10 @@ def validate(plans: Plans, driver: Driver = None, set_: Sets = None) -> int:
 @app.command()
 def schema() -> int:
     """Print the JSON Schema of plans, for completion and checking in editors."""
+    from weaklink.harness.cli.terminal import say
     from weaklink.harness.runner.plan_schema import format_plan_schema
 
-    typer.echo(format_plan_schema(), nl=False)
+    say(format_plan_schema())
     return 0
 
 

@@ -101,7 +101,7 @@ def changed(built: Any, **parts: Any) -> Any:
 class Variant(Struct, frozen=True):
     """A system or workload with one thing changed, be it a bug or a harmless difference.
 
-    The variants are in bench/bugs/; only harness/runner/build.py and `weaklink bugs` look there.
+    The variants are in bench/bugs/; only runner/seeded_bugs.py and `weaklink bugs` look there.
     Nothing that judges may know that a variant runs.
 
     `breaks` says in one line what is wrong (or other), `kind` is safety, liveness or correct.

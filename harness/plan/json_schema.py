@@ -82,7 +82,7 @@ class SchemaBuilder:
         shape, descriptions = StructShape(cls), _field_descriptions(cls)
         properties = {}
         for key, option in shape.fields.items():
-            notes = {"description": descriptions.get(option.name)}
+            notes: dict[str, Any] = {"description": descriptions.get(option.name)}
             if not option.is_required and option.default is not UNSET:
                 default = option.shape.dump(option.default)
                 notes["default"] = default if isinstance(default, (int, float, str)) else None

@@ -417,11 +417,14 @@ def hosts_in_words(hosts: str | tuple[str, ...]) -> str:
 
 
 def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
-    """The plan as YAML, all defaults written out; loading it gives the same plan. Options of the
-    driver, and of a system or program of the user's own, keep their variables: they may be secrets.
+    """Serialize a plan to YAML that loads back to an equal plan.
 
-    `command` (how to run it again) goes into a comment at the top. A plan that `is_short` is to be
-    read: it has no title, no description and no defaults.
+    Values that may be secrets keep their `${NAME}` variables; see `Plan.variables`.
+
+    Args:
+        plan: The plan.
+        command: The command that reproduces the run, for a comment at the top.
+        is_short: Omit the title, the description and all default values.
     """
     import yaml
 
@@ -456,8 +459,9 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
 
 
 def lasting(field: str) -> str:
-    """What a field is called among a plan's `variables`. Faults change places when a plan is made
-    smaller, and the patterns for logs are gathered from several places.
+    """Return the key of a field in `Plan.variables`, without the indexes that may change.
+
+    Shrinking reorders faults, and a single log pattern is saved as a list.
 
     >>> lasting(".nemesis.3.command.1"), lasting(".system.logs.forbid.0"), lasting(".rate")
     ('.nemesis.command.1', '.logs', '.rate')

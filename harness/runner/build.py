@@ -186,7 +186,7 @@ def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
     from weaklink.harness.runner.checkers import build_checkers
 
     if plugins := [name for name in (plan.workload.name, *plan.checkers) if is_own(name)]:
-        message = f"{plugins[0]!r} is code of one's own, which only a run imports"
+        message = f"{plugins[0]!r} is user code, which only a run imports"
         _raise_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
     system, workload = without_bug(plan.system), without_bug(plan.workload)
     plan = replace(plan, driver_options={}, system=system, workload=workload)

@@ -36,8 +36,8 @@ _SYSTEM_FILE = {
 
 
 def format_plan_schema() -> str:
-    """Return the schema as the text of a JSON file."""
-    return _format_json(plan_json_schema()) + "\n"
+    """Return the schema as JSON text."""
+    return _format_json(plan_json_schema())
 
 
 def _format_json(value: Any, indent: str = "") -> str:

@@ -38,6 +38,7 @@ FAULTS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans
 }
 # Flags by the field of the plan that they set, where it has another name.
 FIELDS = {
+    "workload.name": "workload",
     "workload.keys": "key-count",
     "workload.max_txn_length": "max-txn-length",
     "workload.max_writes_per_key": "max-writes-per-key",
