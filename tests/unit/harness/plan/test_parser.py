@@ -167,7 +167,7 @@ WRONG = {
     GOOD + "hosts: [ssh://n1:99999, n2, ssh://root:secret@n3]": [
         f"3 hosts.{index} invalid-value" for index in range(3)
     ],
-    GOOD + "hosts: root:secret@n3": ["3 hosts.0 invalid-value"],
+    GOOD + "hosts: root:secret@n3": ["3 hosts invalid-value"],
     "system: {nam: craq}\nworkload: register": ["1 system missing-key"],
     "system: {name: 3}\nworkload: [register]": [
         "1 system.name wrong-type",
