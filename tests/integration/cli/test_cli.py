@@ -283,6 +283,7 @@ def test_run_prints_one_object_a_run(capsys: Output) -> None:
         "verdict": "valid",
         "expected": "valid",
         "cause": None,
+        "findings": [],
     }
     assert second["seed"] == 6
     assert Path("results/latest").resolve() == Path(second["folder"]).resolve()
@@ -534,6 +535,20 @@ def test_replay_notices_another_history(capsys: Output, toy: Path, undrawn: list
     path.write_bytes(b"".join([*lines[:4], lines[4].replace(b'"time":', b'"time":1'), *lines[5:]]))
     assert main(["replay", str(toy)]) == 1
     assert "NOT the same history: it differs from line 5 on" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "exit_code"),
+    [(b'"shape":"', b'"shape":"reworded ', 0), (b'"state":"installed"', b'"state":"skipped"', 1)],
+)
+def test_replay_compares_the_effects_of_faults_but_not_their_descriptions(
+    undrawn: list[Path], old: bytes, new: bytes, exit_code: int
+) -> None:
+    assert main(["run", "toy-split-brain"]) == 0
+    path = Path("results/latest/history.jsonl")
+    assert old in path.read_bytes()
+    path.write_bytes(path.read_bytes().replace(old, new))
+    assert main(["replay", "latest"]) == exit_code
 
 
 def test_what_a_run_keeps_and_nobody_may_read_or_write_is_the_users_mistake(

@@ -245,7 +245,7 @@ def test_picture_that_cannot_be_drawn_is_a_note(tmp_path: Path) -> None:
     (tmp_path / "latency.svg").mkdir()
     notes = draw(tmp_path, History([]))
     assert len(notes) == 1
-    assert notes[0].startswith("latency.svg could not be drawn: IsADirectoryError")
+    assert notes[0].message.startswith("latency.svg could not be drawn: IsADirectoryError")
     assert "latency.svg could not be drawn" in page(tmp_path).words
 
 
