@@ -20,7 +20,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from msgspec import MsgspecError, Struct, convert
 from msgspec.structs import replace
@@ -30,6 +29,7 @@ from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, Weak
 from weaklink.harness.cli.execution import attempt, outcome_of
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan
@@ -189,8 +189,8 @@ def _recover_findings(folder: Path, saved: Mapping[str, Judged]) -> dict[str, Ju
 
 def _replay(plan: Plan) -> RunResult:
     """Run a plan in a worker process, and save nothing."""
-    with TemporaryDirectory(prefix="weaklink-") as scratch:
-        options = RunOptions(results=Path(scratch), retention=Retention.NONE)
+    with ScratchDirectory() as scratch:
+        options = RunOptions(results=scratch, retention=Retention.NONE)
         ((_, _, outcome),) = carry_out(partial(attempt, options=options), [plan], 1, patience)
     return outcome_of(outcome, plan, "")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK
@@ -14,6 +13,7 @@ from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.drivers.live.child_runtime import fresh_loop
 from weaklink.harness.drivers.live.hosts.local import Reaper
 from weaklink.harness.drivers.live.hosts.probe import probe
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 from weaklink.harness.drivers.live.hosts.ssh import SshHosts
 from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner import host_capabilities, plan_loader
@@ -51,8 +51,8 @@ def examine(address: str, access: SshOptions) -> Mapping[str, list[str]]:
     """What a host has and can do (harness.drivers.live.hosts.probe), as a run would see it: by the
     agent, which is gone again at the end. Raises InfrastructureError where the host cannot be used,
     UserError for a wrong address."""
-    with TemporaryDirectory() as folder, fresh_loop() as loop:
-        return loop.run_until_complete(_examine(address, access, Path(folder)))
+    with ScratchDirectory() as folder, fresh_loop() as loop:
+        return loop.run_until_complete(_examine(address, access, folder))
 
 
 async def _examine(address: str, access: SshOptions, folder: Path) -> Mapping[str, list[str]]:

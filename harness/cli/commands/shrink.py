@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
 
 from msgspec import Struct
@@ -29,6 +28,7 @@ from weaklink.harness.cli.legacy_results import (
 from weaklink.harness.cli.terminal import say, say_progress
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 from weaklink.harness.fuzz.shrinker import (
     Failed,
     explicit,
@@ -256,10 +256,10 @@ def _discard(path: Path, outcome: RunResult, results: Path) -> None:
 def _choices(plan: Plan) -> dict[str, int]:
     """Those that are made in the run of simulated programs."""
     test = build.test(plan)
-    with TemporaryDirectory() as folder:
+    with ScratchDirectory() as folder:
         steps = Interpreter(test.generator, plan.concurrency, lambda op: None)
-        test.driver.drive(replace(test.setup, folder=Path(folder)), steps, lambda status: None)
-        return decode(Path(folder, CHOICES).read_bytes(), type=dict[str, int])
+        test.driver.drive(replace(test.setup, folder=folder), steps, lambda status: None)
+        return decode((folder / CHOICES).read_bytes(), type=dict[str, int])
 
 
 def _faults(plan: Plan, outcome: RunResult) -> int:
@@ -318,11 +318,11 @@ class _Tries:
         seen: list[tuple[History, Mapping[str, Result]]] = []
         try:
             is_live = not plan.driver.deterministic
-            with TemporaryDirectory() if is_live else _within(self._longest) as folder:
+            with ScratchDirectory() if is_live else _within(self._longest) as folder:
                 outcome = run_plan(
                     plan,
                     RunOptions(
-                        results=Path(folder) if folder else None,
+                        results=folder,
                         retention=Retention.NONE,
                         on_checked=lambda history, checked: seen.append((history, checked)),
                     ),

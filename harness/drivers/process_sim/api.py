@@ -20,7 +20,6 @@ from weaklink.harness.drivers.process_sim.host import Host, Process, guest_envir
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.simulator import World
 
-SAME = {"LANG": "C.UTF-8", "TZ": "UTC"}  # variables that would differ from machine to machine
 LOOKS = 10 * MS  # between two looks at whether something is true
 LAST_LINES = 10  # of what a program said
 

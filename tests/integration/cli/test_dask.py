@@ -37,7 +37,7 @@ import time
 from pathlib import Path
 
 import weaklink
-from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.errors import PlanError, SourceLocation
 from weaklink.systems.toy import Toy
 
 @weaklink.for_plans
