@@ -23,8 +23,10 @@ system:
           kinto.permission_url = {db}
           kinto.userid_hmac_secret = any
           multiauth.policies = basicauth
-    api: {<<: *kinto, command: [kinto, start], oneshot: false, healthcheck: {get: /v1/}, depends_on: schema}
-    b: {put: /v1/buckets/b, headers: &me {Authorization: Basic YTpi}, oneshot: true, depends_on: api}
+    api: {<<: *kinto, command: [kinto, start], oneshot: false, healthcheck: {get: /v1/},
+          depends_on: schema}
+    b: {put: /v1/buckets/b, headers: &me {Authorization: Basic YTpi}, oneshot: true,
+        depends_on: api}
     c: {put: /v1/buckets/b/collections/c, headers: *me, oneshot: true, depends_on: b}
     d: {put: &d /v1/buckets/b/collections/c/records/d, headers: *me, oneshot: true, depends_on: c}
 workload:
@@ -32,6 +34,7 @@ workload:
     add: {patch: *d, headers: *me, json: {data: {"{unique}": bought}}}
 properties:
   - name: what was added is in the document
-    eventually: {get: *d, headers: *me, value_path: data, expect: {contains_each: "{add.unique}"}, within: 5s}
+    eventually: {get: *d, headers: *me, value_path: data,
+                 expect: {contains_each: "{add.unique}"}, within: 5s}
 driver: live
 time_limit: 10s

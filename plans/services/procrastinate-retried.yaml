@@ -31,6 +31,7 @@ workload:
 properties:
   - name: each job that was accepted is done
     eventually:
-      {sql: select id from done, expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 90s}
+      {sql: select id from done, expect: {contains_each: "{job.unique}"},
+       occurs: at_least_once, within: 90s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live

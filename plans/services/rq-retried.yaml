@@ -23,7 +23,8 @@ workload:
 properties:
   - name: each job that was accepted is done
     eventually:
-      {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"}, occurs: at_least_once, within: 120s}
+      {redis: [ZRANGE, done, 0, -1], expect: {contains_each: "{job.unique}"},
+       occurs: at_least_once, within: 120s}
 nemesis: {fault: kill, targets: worker.one, interval: 2s}
 driver: live
 rate: 2
