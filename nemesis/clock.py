@@ -7,7 +7,7 @@ faults are for what a system believes of its clock: leases, sessions, anything t
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from random import Random
 
 from msgspec import UNSET, Struct, UnsetType
@@ -107,10 +107,10 @@ class BumpClockOptions(TargetedOptions):
     delta: SignedDuration | UnsetType = UNSET
     jitter: Duration | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
         if self.jitter is not UNSET and self.delta is UNSET:
-            raise OptionError(
+            yield OptionError(
                 ("jitter",), "requires `delta`, the size of the jump", OptionCode.MISSING_KEY
             )
 

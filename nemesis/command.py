@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.options import PositiveDuration
+from weaklink.harness.base.options import OsString, PositiveDuration
 from weaklink.harness.contracts.nemesis import Action, Finish, Outcome, Run, View, ended
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion
@@ -61,7 +61,7 @@ class ExecOptions(FaultOptions):
         timeout: The time limit of the command.
     """
 
-    command: Annotated[list[str | int], Meta(min_length=1)]
+    command: Annotated[list[OsString | int], Meta(min_length=1)]
     timeout: PositiveDuration = 60 * SECOND
 
 

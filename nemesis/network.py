@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Annotated, Any
 
@@ -236,18 +236,18 @@ class LinkFaultOptions(FaultOptions):
         """Return both directions of each pair in `links`, without duplicates."""
         return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
 
-    def _check_links(self, targets: object) -> None:
+    def _check_links(self, targets: object) -> Iterator[OptionError]:
         if self.links is UNSET:
             return
         if targets is not UNSET or self.clients is not UNSET:
             message = "cannot be combined with `targets` or `clients`"
-            raise OptionError(("links",), message, OptionCode.CONFLICT)
+            yield OptionError(("links",), message, OptionCode.CONFLICT)
         for a, b in self.links:
             if not all(target.is_node(end) or end == CLIENTS for end in (a, b)):
                 message = f"expected two nodes such as [n1, n2], got [{a}, {b}]"
-                raise OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
-            if a == b:
-                raise OptionError(("links",), f"{a} has no link to itself")
+                yield OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
+            elif a == b:
+                yield OptionError(("links",), f"{a} has no link to itself")
 
     def _links_or(self, targets: object) -> Any:
         if self.links is not UNSET:
@@ -268,11 +268,11 @@ class PartitionOptions(LinkFaultOptions):
         str | dict[str, list[str]] | list[str | list[str] | dict[str, list[str]]] | UnsetType
     ) = UNSET
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        self._check_links(self.targets)
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
+        yield from self._check_links(self.targets)
         if self.targets is not UNSET:
-            target.check(self.targets, SHAPES)
+            yield from target.find_errors(self.targets, SHAPES)
 
     def effective_targets(self) -> Any:
         return self._links_or(self.targets)
@@ -304,20 +304,20 @@ class PacketOptions(LinkFaultOptions):
     duplicate_delay: Duration | UnsetType = UNSET
     reorder: Probability | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        self._check_links(self.targets)
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
+        yield from self._check_links(self.targets)
         if self.targets is not UNSET:
-            target.check(self.targets)
+            yield from target.find_errors(self.targets)
         if self.duplicate_delay is not UNSET and not self.duplicate:
-            raise OptionError(("duplicate_delay",), "requires `duplicate`", OptionCode.MISSING_KEY)
+            yield OptionError(("duplicate_delay",), "requires `duplicate`", OptionCode.MISSING_KEY)
         shape = self.link_shape()
         if not any(shape.values()):
             message = "the fault has no effect, because all its values are zero"
-            raise OptionError((next(iter(shape)),), message)
+            yield OptionError((next(iter(shape)),), message)
         if 0 < (self.delay or 0) + (self.jitter or 0) < MS:
             name = "delay" if self.delay else "jitter"
-            raise OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)
+            yield OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)
 
     def effective_targets(self) -> Any:
         return self._links_or(self.targets)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType
 
+from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
 from weaklink.harness.faults.triggers import ScheduleOptions
 from weaklink.nemesis import target
@@ -41,9 +43,9 @@ class TargetedOptions(FaultOptions):
 
     targets: NodeTargets | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        target.check(self.effective_targets())
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
+        yield from target.find_errors(self.effective_targets())
 
     def effective_targets(self) -> Any:
         return super().effective_targets() if self.targets is UNSET else self.targets

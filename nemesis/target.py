@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.errors import nearest
-from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     COUNTS,
@@ -44,74 +44,74 @@ def aim(
     return nodes_of(op.value["targets"], view, rng, fit), nobody(op.value["targets"])
 
 
-def check(targets: Any, shapes: Sequence[str] = ()) -> None:
-    """Check the names in a fault's `targets`, whose structure the options struct has validated.
+def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionError]:
+    """Yield the errors in a fault's `targets`, whose structure the options struct has validated.
 
     Args:
         targets: One target, or a list from which each injection picks one. A target is a node, a
             role, a count, a list of these that are hit together, or a grudge.
         shapes: Additional words that this fault accepts as a target.
-
-    Raises:
-        OptionError: If a name is unknown, or a list is ambiguous.
     """
     words = (*ROLES, *COUNTS, TRIGGER_NODE)
-    for target in alternatives(targets):
+    is_choice = isinstance(targets, list) and not _is_group(targets)
+    for index, target in enumerate(alternatives(targets)):
+        path: OptionPath = ("targets", index) if is_choice else ("targets",)
         if isinstance(target, dict):
-            _check_grudge(target)
+            yield from _check_grudge(path, target)
         elif isinstance(target, list):
-            _check_group(target, words, shapes)
+            yield from _check_group(path, target, words, shapes)
         else:
-            _check_word(in_service(target)[1], (*words, *shapes))
-    if isinstance(targets, list) and not _is_group(targets):
-        if twice := next((t for t in targets if isinstance(t, str) and targets.count(t) > 1), ""):
-            raise _target_error(
-                f"{twice} is named twice, in a list of which each start picks one entry. "
-                f"To hit several nodes together, write [[{twice}, ...]]. "
-                f"To have it picked more often, write [{twice}, [{twice}], ...]",
+            yield from _check_word(path, in_service(target)[1], (*words, *shapes))
+        if is_choice and isinstance(targets[index], str) and target in targets[:index]:
+            message = (
+                f"{target} is named twice, in a list of which each start picks one entry. "
+                f"To hit several nodes together, write [[{target}, ...]]. "
+                f"To have it picked more often, write [{target}, [{target}], ...]"
             )
+            yield OptionError(path, message)
 
 
-def _target_error(message: str, code: OptionCode = OptionCode.INVALID_VALUE) -> OptionError:
-    return OptionError(("targets",), message, code)
-
-
-def _check_word(word: str, words: Sequence[str]) -> None:
+def _check_word(path: OptionPath, word: str, words: Sequence[str]) -> Iterator[OptionError]:
     if word not in words and not is_node(word):
         hint = f"did you mean {ALSO[word]!r}?" if word in ALSO else nearest(word, set(words))
-        raise _target_error(f"unknown target {word!r}: {hint}", OptionCode.UNKNOWN_NAME)
+        yield OptionError(path, f"unknown target {word!r}: {hint}", OptionCode.UNKNOWN_NAME)
 
 
-def _check_group(group: Sequence[str], words: Sequence[str], shapes: Sequence[str]) -> None:
+def _check_group(
+    path: OptionPath, group: Sequence[str], words: Sequence[str], shapes: Sequence[str]
+) -> Iterator[OptionError]:
     if all(map(is_node, group)):
-        _check_nodes(group)
-    for target in group:
+        yield from _check_nodes(path, group)
+        return
+    for index, target in enumerate(group):
         _, word = in_service(target)
+        at = (*path, index)
         if word in (QUORUM_SAFE, *shapes):
-            raise _target_error(f"{word} cannot be hit together with others")
-        _check_word(word, words)
-        if group.count(target) > 1 and word not in SINGLE:
-            message = f"{target} is named twice: only a role or `one` can be"
-            raise _target_error(message)
+            yield OptionError(at, f"{word} cannot be hit together with others")
+        elif target not in group[:index]:
+            yield from _check_word(at, word, words)
+        elif word not in SINGLE:
+            yield OptionError(at, f"{target} is named twice: only a role or `one` can be")
 
 
-def _check_grudge(grudge: Mapping[str, Sequence[str]]) -> None:
-    _check_nodes(list(grudge))
+def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iterator[OptionError]:
+    yield from _check_nodes(path, list(grudge))
     for node, refused in grudge.items():
-        _check_nodes([name for name in refused if name != CLIENTS] or [node])
+        if nodes := [name for name in refused if name != CLIENTS]:
+            yield from _check_nodes((*path, node), nodes)
         if node in refused:
-            raise _target_error(f"{node} cannot drop its own messages")
+            yield OptionError((*path, node), f"{node} cannot drop its own messages")
 
 
-def _check_nodes(names: Sequence[str]) -> None:
+def _check_nodes(path: OptionPath, names: Sequence[str]) -> Iterator[OptionError]:
     if not names:
-        raise _target_error("no node is named")
+        yield OptionError(path, "no node is named")
     for name in names:
         if not is_node(name):
             message = f"expected a node's name such as n1, got {name!r}"
-            raise _target_error(message, OptionCode.UNKNOWN_NAME)
+            yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
     if len(set(names)) < len(names):
-        raise _target_error(f"a node is named twice in {' '.join(names)}")
+        yield OptionError(path, f"a node is named twice in {' '.join(names)}")
 
 
 def is_node(word: Any) -> bool:
@@ -166,18 +166,21 @@ def spelled_out(
     return written
 
 
-def nodes_named(targets: Any) -> list[NodeId]:
-    """Every node that targets call by name, in lists and grudges too, each once.
+def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str]]:
+    """Yield each name in `targets` or `links` with its path.
 
-    >>> nodes_named(["one", ["n1", "n9"], {"n2": ["n1"]}])
-    ['n1', 'n9', 'n2']
+    >>> list(names_with_paths(["one", {"n2": ["n1"]}]))
+    [((0,), 'one'), ((1, 'n2'), 'n2'), ((1, 'n2', 0), 'n1')]
     """
-    if is_node(targets):
-        return [targets]
-    inner = [*targets, *targets.values()] if isinstance(targets, dict) else targets
-    if not isinstance(inner, list):
-        return []
-    return list(dict.fromkeys(name for part in inner for name in nodes_named(part)))
+    if isinstance(targets, str):
+        yield path, targets
+    elif isinstance(targets, list):
+        for index, entry in enumerate(targets):
+            yield from names_with_paths(entry, (*path, index))
+    elif isinstance(targets, dict):
+        for node, refused in targets.items():
+            yield (*path, node), node
+            yield from names_with_paths(refused, (*path, node))
 
 
 def alternatives(targets: Any) -> list[Any]:

@@ -7,7 +7,7 @@ each increment is answered with the new number.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import count
 from random import Random
 from typing import Annotated, Any, Literal
@@ -79,16 +79,16 @@ class KvOptions(ReadRoutingOptions):
     bound: Duration | None = None
     bound_versions: Annotated[int, Meta(ge=0)] | None = None
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if self.hot_keys > self.keys:
             message = f"expected at most {self.keys}, the number of `keys`"
-            raise OptionError(("hot_keys",), message, OptionCode.OUT_OF_RANGE)
+            yield OptionError(("hot_keys",), message, OptionCode.OUT_OF_RANGE)
         bounds = [name for name in ("bound", "bound_versions") if getattr(self, name) is not None]
         if bounds and self.read_mode != "bounded":
-            raise OptionError((bounds[0],), "requires `read_mode: bounded`", OptionCode.CONFLICT)
+            yield OptionError((bounds[0],), "requires `read_mode: bounded`", OptionCode.CONFLICT)
         if not bounds and self.read_mode == "bounded":
             message = "`bounded` requires `bound` or `bound_versions`"
-            raise OptionError(("read_mode",), message, OptionCode.MISSING_KEY)
+            yield OptionError(("read_mode",), message, OptionCode.MISSING_KEY)
 
 
 class Shares(Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from random import Random
 from typing import Annotated
@@ -57,13 +57,13 @@ class LoadOptions(WorkloadOptions):
     write_rate: Annotated[float, Meta(ge=0)] | UnsetType = UNSET
     read_ratio: Probability | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if self.writers and self.read_ratio is not UNSET:
-            raise OptionError(
+            yield OptionError(
                 ("writers",), "cannot be combined with `read_ratio`", OptionCode.CONFLICT
             )
         if self.write_rate is not UNSET and self.writers is UNSET:
-            raise OptionError(("write_rate",), "requires `writers`", OptionCode.MISSING_KEY)
+            yield OptionError(("write_rate",), "requires `writers`", OptionCode.MISSING_KEY)
 
 
 def load(options: LoadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:

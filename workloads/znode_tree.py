@@ -9,7 +9,7 @@ multi.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import count
 from random import Random
 from typing import Annotated, Any
@@ -54,10 +54,10 @@ class TreeOptions(WorkloadOptions):
     random_node_ratio: Probability = 0.1
     pipeline: Annotated[int, Meta(ge=1, le=100)] = 1
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if self.multis + self.closes > 1:
             message = "`multis` and `closes` must add up to 1 or less"
-            raise OptionError(("multis",), message, OptionCode.CONFLICT)
+            yield OptionError(("multis",), message, OptionCode.CONFLICT)
 
 
 class Client:

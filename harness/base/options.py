@@ -144,8 +144,18 @@ class Options(Struct, metaclass=_KeywordOnly, frozen=True, forbid_unknown_fields
     """Base class of option structs. Subclasses are frozen and keyword-only.
 
     Describe each field in an `Attributes:` section of the docstring; the JSON Schema quotes it.
-    Checks across fields belong in `__post_init__`, which raises `OptionError`.
+    Checks across fields belong in `find_errors`.
     """
+
+    def __post_init__(self) -> None:
+        raise_errors(self.find_errors())
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield every problem that the types of the fields cannot express.
+
+        This runs when the struct is constructed, so each field is already valid on its own.
+        """
+        return iter(())
 
 
 class Scalar:
@@ -214,6 +224,8 @@ SignedDuration = Annotated[int, _duration_type(_parse_signed_duration, r"\s*-?")
 Probability = Annotated[float, Meta(ge=0, le=1)]
 MAX_COUNT = 100_000  # A typo must not exhaust the machine's memory.
 Count = Annotated[int, Meta(ge=1, le=MAX_COUNT)]
+# Text that is passed to the operating system: an argument, a path or the value of a variable.
+OsString = Annotated[str, Meta(pattern=r"^[^\x00]*$", title="text without NUL characters")]
 # A list in which a single item may be written without the brackets.
 OneOrMany = Annotated[tuple[T, ...], Marker.ONE_OR_MANY]
 # A field that collects the keys which no other field of the struct declares.
@@ -681,18 +693,21 @@ class UnionShape(Shape):
         """Return the errors of the struct that the data resembles most."""
         _, error = max(failures, key=lambda failure: failure[0].similarity(data))
         required = [[k for k, it in s.fields.items() if it.is_required] for s, _ in failures]
-        if len(failures) == 1 or not all(required) or any(k in data for r in required for k in r):
+        known = {key for shape, _ in failures for key in shape.fields}
+        selecting = {key for keys in required for key in keys} if all(required) else known
+        is_selected = not selecting.isdisjoint(data) or not (data or all(required))
+        if len(failures) == 1 or is_selected:
             return error
         # No key selects a member, so the errors of any single member would mislead.
-        known = {key for shape, _ in failures for key in shape.fields}
         unknown = [
             OptionError((key,), f"unknown key: {nearest(str(key), known)}", OptionCode.UNKNOWN_KEY)
             for key in data
             if key not in known
         ]
+        if unknown:
+            return OptionErrors(unknown)
         keys = _join_alternatives(repr(keys[0]) for keys in required)
-        missing = OptionError((), f"expected a mapping with {keys}", OptionCode.MISSING_KEY)
-        return OptionErrors(unknown or [missing])
+        return OptionError((), f"expected a mapping with {keys}", OptionCode.MISSING_KEY)
 
     def dump(self, value: Any) -> Any:
         return next((it.dump(value) for it in self.members if it.holds(value)), value)

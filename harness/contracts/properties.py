@@ -15,6 +15,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from difflib import get_close_matches
 from enum import StrEnum
 from math import inf
 from typing import Annotated, Any
@@ -29,13 +30,14 @@ from weaklink.harness.base.options import (
     OptionError,
     OptionPath,
     Options,
+    PositiveDuration,
     collect_errors,
     convert_options,
     raise_errors,
 )
 from weaklink.harness.contracts.findings import Code
 from weaklink.harness.contracts.op_templates import COUNT, OperationTemplate, check_reference
-from weaklink.harness.contracts.requests import EXIT_STATUS, ServiceRequest, require_one_of
+from weaklink.harness.contracts.requests import EXIT_STATUS, ServiceRequest, check_one_of
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.history.formatting import few
 
@@ -58,6 +60,14 @@ class Emptiness(StrEnum):
     NOT_EMPTY = "not_empty"
 
 
+def similar_keyword(expect: object) -> str | None:
+    """Return the `Emptiness` keyword that a string equals or closely resembles, if any."""
+    if not isinstance(expect, str):
+        return None
+    keywords = [it.value for it in Emptiness]
+    return next(iter(get_close_matches(expect.lower(), keywords, n=1, cutoff=0.8)), None)
+
+
 class Occurrence(StrEnum):
     """How often each value of `contains_each` must occur in the result."""
 
@@ -76,6 +86,10 @@ class ExpectRange(Options):
 
     min: int | float | UnsetType = UNSET
     max: int | float | UnsetType = UNSET
+
+    def find_errors(self) -> Iterator[OptionError]:
+        if self.min is not UNSET and self.max is not UNSET and self.min > self.max:
+            yield OptionError(("min",), "must not be greater than `max`", OptionCode.CONFLICT)
 
     def contains(self, number: float) -> bool:
         """Return whether a number is in the range."""
@@ -122,22 +136,30 @@ class PropertyQuery(ServiceRequest):
     Attributes:
         expect: `empty`, `not_empty`, a value, a range such as `{min: 0}`, "{order.count}", or
             `{contains_each: "{order.id}"}`. Without it, a `run` command must exit with 0.
-        occurs: How often each value of `contains_each` must occur.
+        occurs: How often each value of `contains_each` must occur. The default is
+            `exactly_once`.
         within: For `eventually`: the property is violated after this time without progress.
         every: For `always`: the interval between evaluations.
     """
 
     # This replaces the condition of a multi-request operation, which a query cannot have.
     expect: Expectation | UnsetType = UNSET  # type: ignore[assignment]
-    occurs: Occurrence = Occurrence.EXACTLY_ONCE
+    occurs: Occurrence | UnsetType = UNSET
     within: Duration = 30 * SECOND
-    every: Duration = SECOND
+    every: PositiveDuration = SECOND
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
         if self.expect is UNSET and not self.run:
             message = "required, but missing; for example, `expect: empty` or `expect: 0`"
-            raise OptionError(("expect",), message, OptionCode.MISSING_KEY)
+            yield OptionError(("expect",), message, OptionCode.MISSING_KEY)
+        if not isinstance(self.expect, Emptiness) and (keyword := similar_keyword(self.expect)):
+            literal = f"{{equals: {self.expect!r}}}"
+            message = f"did you mean {keyword!r}? To expect this exact text, write {literal}"
+            yield OptionError(("expect",), message)
+        if self.occurs is not UNSET and not isinstance(self.expect, ExpectEach):
+            message = "requires `expect: {contains_each: ...}`"
+            yield OptionError(("occurs",), message, OptionCode.CONFLICT)
 
 
 class PropertyOptions(Options):
@@ -155,10 +177,10 @@ class PropertyOptions(Options):
     eventually: PropertyQuery | None = None
     python: str | None = None
 
-    def __post_init__(self) -> None:
-        require_one_of(self, tuple(PropertyKind))
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from check_one_of(self, tuple(PropertyKind))
         if self.python and not is_own(self.python):
-            raise OptionError(("python",), f"expected module:function, got {self.python!r}")
+            yield OptionError(("python",), f"expected module:function, got {self.python!r}")
 
 
 class PythonProperty(Struct, frozen=True):
@@ -447,7 +469,7 @@ def _parse_property(
         kind=kind,
         query=ServiceRequest(**_strip_operation_names(request)),
         expect=Emptiness.EMPTY if query.expect is UNSET else query.expect,
-        occurs=query.occurs,
+        occurs=query.occurs or Occurrence.EXACTLY_ONCE,
         within=query.within,
         every=query.every,
         for_each=next((name for _, name, _ in _find_references(request)), ""),

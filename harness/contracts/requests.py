@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, UnsetType, field
 
-from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError, Options
+from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError, Options, OsString
 
 # Floats are not allowed, because YAML would turn the argument 1.10 into 1.1.
-Command = list[str | int]
+Command = list[OsString | int]
 StatusCode = Annotated[int, Meta(ge=100, le=999)]
+UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
+_NOT_EMPTY = Meta(min_length=1)
 HTTP_METHODS = ("get", "put", "post", "patch", "delete")
 # As the `value_path` of a command: select its error message, or None if it exits with 0.
 EXIT_STATUS = "exit"
@@ -51,11 +53,11 @@ class HttpRequest(Options):
         node: Send the request to this node instead of the client's own node.
     """
 
-    get: str = ""
-    put: str = ""
-    post: str = ""
-    patch: str = ""
-    delete: str = ""
+    get: UrlPath = ""
+    put: UrlPath = ""
+    post: UrlPath = ""
+    patch: UrlPath = ""
+    delete: UrlPath = ""
     json: Any = UNSET
     text: str | UnsetType = UNSET
     headers: Mapping[str, str] = {}
@@ -66,8 +68,8 @@ class HttpRequest(Options):
     expect: str | UnsetType = UNSET
     node: str = ""
 
-    def __post_init__(self) -> None:
-        require_one_of(self, HTTP_METHODS)
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from check_one_of(self, HTTP_METHODS)
 
     @property
     def method(self) -> str:
@@ -91,12 +93,12 @@ class ServiceRequest(HttpRequest):
     """
 
     service: str = ""
-    sql: str | list[str] = ""
-    redis: list[Any] = field(default_factory=list)
-    run: Command = field(default_factory=list)
+    sql: Annotated[str | list[str], _NOT_EMPTY] = ""
+    redis: Annotated[list[Any], _NOT_EMPTY] = field(default_factory=list)
+    run: Annotated[Command, _NOT_EMPTY] = field(default_factory=list)
 
-    def __post_init__(self) -> None:
-        require_one_of(self, (*HTTP_METHODS, "sql", "redis", "run"))
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from check_one_of(self, (*HTTP_METHODS, "sql", "redis", "run"))
 
     @property
     def kind(self) -> RequestKind:
@@ -108,9 +110,9 @@ class ServiceRequest(HttpRequest):
         return RequestKind.RUN if self.run else RequestKind.HTTP
 
 
-def require_one_of(options: Options, keys: tuple[str, ...]) -> None:
-    """Raise OptionError unless exactly one of these options is set."""
+def check_one_of(options: Options, keys: tuple[str, ...]) -> Iterator[OptionError]:
+    """Yield an error unless exactly one of these options is set."""
     given = [key for key in keys if getattr(options, key)]
     if len(given) != 1:
         message = f"expected one of {', '.join(keys)}; got {' and '.join(given) or 'none'}"
-        raise OptionError((), message, OptionCode.CONFLICT if given else OptionCode.MISSING_KEY)
+        yield OptionError((), message, OptionCode.CONFLICT if given else OptionCode.MISSING_KEY)

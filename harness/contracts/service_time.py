@@ -10,7 +10,6 @@ from typing import Annotated, Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, serialize_duration
-from weaklink.harness.base.errors import nearest
 from weaklink.harness.base.options import (
     DURATION_PATTERN,
     Duration,
@@ -22,7 +21,7 @@ from weaklink.harness.base.options import (
     convert_value,
 )
 from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.contracts.system import System, everyone, types_in
+from weaklink.harness.contracts.system import System, check_node, everyone, types_in
 from weaklink.harness.history.formatting import few
 from weaklink.harness.history.node_state import NodeId
 
@@ -156,9 +155,7 @@ def check_service_times(costs: Costs, system: System) -> Iterator[OptionError]:
                 message = f"{system.name!r} has no such message: {_hint(kind, known)}"
                 yield OptionError((*path, kind), message, OptionCode.UNKNOWN_NAME)
     for node in costs.nodes:
-        if node not in nodes:
-            message = f"there is no node {node!r}: {nearest(node, nodes)}"
-            yield OptionError((root, "nodes", node), message, OptionCode.UNKNOWN_NAME)
+        yield from check_node((root, "nodes", node), node, nodes)
     if costs.nodes and not costs:
         message = "no message has a service time that could be multiplied"
         yield OptionError((root, "nodes"), message, OptionCode.CONFLICT)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 from types import MappingProxyType, UnionType
 from typing import Any, ClassVar, Protocol, TypeVar, Union, get_args, get_origin
 
 from msgspec import Struct
 
+from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.state_machine import ClientCore, Core
 from weaklink.harness.history.node_state import NodeId
@@ -252,3 +254,10 @@ def managers_beside(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
 def everyone(system: System) -> Sequence[NodeId]:
     """All names that run as a process of their own: nodes, then managers."""
     return (*system.nodes, *system.managers)
+
+
+def check_node(path: OptionPath, name: str, nodes: Collection[NodeId]) -> Iterator[OptionError]:
+    """Yield an error if the option at `path` names a node that is not one of `nodes`."""
+    if name not in nodes:
+        message = f"there is no node {name!r}: {nearest(name, nodes)}"
+        yield OptionError(path, message, OptionCode.UNKNOWN_NAME)

@@ -70,28 +70,28 @@ class TriggerEvent(Options):
     creates: EventPattern | UnsetType = UNSET
     writes: EventPattern | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if len(given := self.given()) != 1:
             message = "expected exactly one event, such as {sends: Install}; use a list for several"
-            raise OptionError((), message)
-        verb, pattern = given[0]
-        _check_pattern(verb, pattern, (verb,))
+            yield OptionError((), message)
+        for verb, pattern in given:
+            yield from _check_pattern(verb, pattern, (verb,))
 
     def given(self) -> list[tuple[str, str]]:
         """Return the keys that are set, with their values."""
         return [(verb, it) for verb in self.__struct_fields__ if (it := getattr(self, verb))]
 
 
-def _check_pattern(verb: str, pattern: str, path: tuple[str, ...]) -> None:
+def _check_pattern(verb: str, pattern: str, path: tuple[str, ...]) -> Iterator[OptionError]:
     if verb == LOGS:
         try:
             re.compile(pattern)
         except (re.error, OverflowError, RecursionError) as error:
             message = f"{pattern!r} is not a regular expression: {error}"
-            raise OptionError(path, message) from None
+            yield OptionError(path, message)
     if verb in (CREATES, WRITES) and pattern.startswith(("/", "{data}", "./", "../")):
         message = f"expected a path relative to the data directory, got {pattern!r}"
-        raise OptionError(path, message)
+        yield OptionError(path, message)
 
 
 Trigger = EventPattern | TriggerEvent
@@ -120,19 +120,19 @@ class ScheduleOptions(Options):
     trigger_delay: Duration | UnsetType = UNSET
     not_before: Duration | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         given = {key for key in SCHEDULE_KEYS if getattr(self, key) is not UNSET}
         for key, other in _EXCLUSIVE:
             if {key, other} <= given:
                 message = f"cannot be combined with `{other}`"
-                raise OptionError((key,), message, OptionCode.CONFLICT)
+                yield OptionError((key,), message, OptionCode.CONFLICT)
         for key, alternatives in _REQUIRES.items():
             if key in given and given.isdisjoint(alternatives):
                 message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
-                raise OptionError((key,), message, OptionCode.MISSING_KEY)
+                yield OptionError((key,), message, OptionCode.MISSING_KEY)
         for name in self.trigger_names():
             verb = verb_of(name)  # An event may also be written as text: "logs elected".
-            _check_pattern(verb, name.removeprefix(f"{verb} "), ("trigger",))
+            yield from _check_pattern(verb, name.removeprefix(f"{verb} "), ("trigger",))
 
     def trigger_names(self) -> list[str]:
         """Return the triggers in the form in which drivers report them."""

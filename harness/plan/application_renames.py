@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.contracts.op_templates import COUNT
-from weaklink.harness.contracts.properties import FIELD_REFERENCE
+from weaklink.harness.contracts.properties import FIELD_REFERENCE, similar_keyword
 from weaklink.harness.contracts.requests import HTTP_METHODS
 from weaklink.harness.plan.rename_rules import (
     RenamedKey,
@@ -105,7 +105,7 @@ def _merge_override(target: Tree, override: Tree) -> None:
 def _quote_literal(finds: Tree) -> str | None:
     """Wrap a `finds` value in `equals` if `expect` would give it a different meaning."""
     is_mapping = isinstance(finds.value, dict) and not finds.value.keys() <= _BOUNDS.keys()
-    if not is_mapping and finds.value not in _EMPTINESS.values():
+    if not is_mapping and not similar_keyword(finds.value):
         return None
     _wrap(finds, "equals")
     return "write this value as `expect: {equals: ...}`"
@@ -124,6 +124,17 @@ def _expect_each(query: Tree) -> str | None:
     return f'"{reference[0]}" is deprecated here; use {{contains_each: "{reference[0]}"}}'
 
 
+def _drop_unused_times(query: Tree) -> str | None:
+    """Remove a `times` that had no effect, since `occurs` would be an error there."""
+    occurs, expect = query.child("occurs"), query.child("expect")
+    if occurs is None or (occurs.path or ())[-1:] != ("times",):
+        return None
+    if expect is not None and expect.child("contains_each"):
+        return None
+    del query.value["occurs"]
+    return "`times` has no effect in this query; remove it"
+
+
 def _wrap(node: Tree, key: str) -> None:
     node.value, node.written = {key: Tree(node.value, node.place, node.written, node.path)}, ""
 
@@ -136,6 +147,7 @@ def _query_rules(query: str) -> Iterator[RenameRule]:
         for old, new in values.items():
             yield RenamedValue(Scope.PLAN, f"{query}.{key}", old, new)
     yield Rewrite(Scope.PLAN, query, _expect_each)
+    yield Rewrite(Scope.PLAN, query, _drop_unused_times)
 
 
 # These precede the rules for `logs`, which they may move.

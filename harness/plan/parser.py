@@ -111,7 +111,7 @@ def parse_plan(
     tree = given(source) if path is None else parse(path, environ, issues)
     system = tree.child("system")
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
-        tree.value["system"] = parse((path or Path()).parent / system.value, environ, issues)
+        _include_system(tree, (path or Path()).parent / system.value, environ, issues)
     tree.record_paths()
     renamer = Renamer(RENAMES, tree, issues)
     renamer.apply()
@@ -121,6 +121,22 @@ def parse_plan(
     plan, errors = _convert(tree, path)
     issues += _locate(tree, errors, issues)
     return ParsedPlan(plan, tree, issues, renamer.warnings)
+
+
+def _include_system(
+    tree: Tree, file: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
+) -> None:
+    """Replace the plan's `system` with the content of a file, or with null if that is unusable."""
+    try:
+        tree.value["system"] = parse(file, environ, issues)
+    except PlanError as error:
+        issues += [
+            ValidationIssue(it.location, "system", it.message, it.code)
+            if it.location.line
+            else tree.issue(("system",), f"{file}: {it.message}", OptionCode(it.code))
+            for it in error.issues
+        ]
+        tree.value["system"] = Tree(None, tree.value["system"].place)
 
 
 def _locate(
@@ -164,7 +180,10 @@ def _convert(tree: Tree, path: Path | None) -> tuple[Plan | None, list[OptionErr
         return None, errors
     errors += _resolve_counts(values)
     if "ops" in values:
-        values["ops"] = tuple(sorted(values["ops"], key=lambda op: op.at))
+        # Sort the nodes too, so that an index in the plan leads to the entry that the user wrote.
+        ops, nodes = values["ops"], tree.value["ops"].value
+        order = sorted(range(len(ops)), key=lambda index: ops[index].at)
+        values["ops"], nodes[:] = tuple(ops[i] for i in order), [nodes[i] for i in order]
     values.setdefault("name", "run")  # The name is invalid; validate the rest all the same.
     return Plan(**values, path=path, variables=_secret_variables(tree, values)), errors
 

@@ -20,7 +20,14 @@ from msgspec import Struct
 from weaklink.harness.base.errors import SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, format_path
 from weaklink.harness.contracts.system import is_own
-from weaklink.harness.plan.schema import IMPLIED_SYSTEMS, IMPLIED_WORKLOADS, PROGRAM, SERVICES
+from weaklink.harness.plan.schema import (
+    DEFAULT_SERVICE,
+    IMPLIED_SYSTEMS,
+    IMPLIED_WORKLOADS,
+    OPERATIONS,
+    PROGRAM,
+    SERVICES,
+)
 from weaklink.harness.plan.tunables import own_name, setting_prefix
 from weaklink.harness.plan.yaml_source import Tree
 
@@ -164,6 +171,12 @@ class Renamer:
             yield _Component(system, root)
         elif scope is Scope.SERVICE:
             yield from (_Component("", node, setting_prefix(str(key))) for _, key, node in services)
+            has_requests = any(_select(root, "properties.#")) or (
+                _name_of(root.child("workload"), Scope.WORKLOAD) == OPERATIONS
+            )
+            if has_requests and system != SERVICES and not is_own(system):
+                # The system runs as a service, whose keys appear only in `overrides`.
+                yield _Component("", Tree(None, root.place), setting_prefix(DEFAULT_SERVICE))
         elif scope is Scope.SYSTEM:
             yield from (_Component(system, node, "") for _, _, node in _select(root, "system"))
             for _, key, node in services:

@@ -130,6 +130,8 @@ _WORKLOADS: tuple[RenameRule, ...] = (
 
 
 # Names and options of faults.
+# No service may have one of the old names, because the rules would rename it in `targets`.
+RENAMED_TARGETS = {"that-node": "trigger-node", "expendable": "quorum-safe"}
 _ROLLING = ("restart", "upgrade", "replace")
 _FAULTS: tuple[RenameRule, ...] = (
     RenamedComponent(Scope.FAULT, "run", "exec"),
@@ -145,8 +147,10 @@ _FAULTS: tuple[RenameRule, ...] = (
     RenamedKey(Scope.FAULT, "late", "duplicate_delay", only=("packet", "slow")),
     RenamedKey(Scope.FAULT, "announced", "silent_wipe", convert=_negate, only=("kill", "corrupt")),
     RenamedKey(Scope.FAULT, "by", "delta", only=("bump-clock",)),
-    RenamedValue(Scope.FAULT, "targets.**", "that-node", "trigger-node", in_text=True),
-    RenamedValue(Scope.FAULT, "targets.**", "expendable", "quorum-safe", in_text=True),
+    *(
+        RenamedValue(Scope.FAULT, "targets.**", old, new, in_text=True)
+        for old, new in RENAMED_TARGETS.items()
+    ),
 )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
@@ -264,12 +264,12 @@ class Listed(Options, kw_only=False):
     value: Any = None
     node: str = ""
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         given = {"client": self.client is not None, "f": bool(self.f)}
         if any(given.values()) or self.node or (self.key, self.value) != (None, None):
             for key in (key for key, is_given in given.items() if not is_given):
                 message = "required, unless `at` is the only key"
-                raise OptionError((key,), message, OptionCode.MISSING_KEY)
+                yield OptionError((key,), message, OptionCode.MISSING_KEY)
 
     @property
     def invocation(self) -> Op:

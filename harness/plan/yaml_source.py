@@ -147,11 +147,15 @@ def values_in(text: str, written: str) -> list[tuple[str, str]]:
 
 
 def as_written(text: str, variables: Mapping[tuple[str, str], str]) -> str:
-    """The text with what was written for each value of a variable (see Tree.variables)."""
+    """Replace the values of variables in a message with what was written; see `Tree.variables`.
+
+    A short value such as `true` or `1` may also be a word of the message itself, so it is replaced
+    only where the message quotes it. A value that the plan spells out as a default is no secret.
+    """
     for (_, value), written in variables.items():
-        if value:
-            whole = rf"(?<!\w){re.escape(value)}(?!\w)"
-            text = re.sub(whole, written.replace("\\", r"\\"), text)
+        if value not in written:
+            before = r"(?<!\w)" if len(value) >= SHORTEST else r"(?:(?<=['\"])|(?<=got ))"
+            text = re.sub(rf"{before}{re.escape(value)}(?!\w)", written.replace("\\", r"\\"), text)
     return text
 
 

@@ -141,7 +141,7 @@ def _for_unknown(name: str, judged: Judged) -> Blame:
     if name == "faults-applied":
         return Blame(PLAN, "A fault had no effect, so the run did not test what the plan says.")
     if name == "convergence":
-        return Blame(PLAN, "The nodes may only need more time at the end: raise `recovery`.")
+        return Blame(PLAN, "The nodes may only need more time at the end: raise `recovery_time`.")
     return Blame(PLAN, "The run saw too little for a verdict. Nothing wrong was found.")
 
 

@@ -13,17 +13,26 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, OptionPath
+from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    OptionPath,
+    format_path,
+)
 from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.op_templates import custom_operations
 from weaklink.harness.contracts.properties import Property, PythonProperty, parse_properties
 from weaklink.harness.contracts.system import System, is_own, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Named, Plan, package_names
+from weaklink.harness.plan.tunables import own_name
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.plan_info import settings_of
+from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import (
     effective_system,
     effective_traits,
@@ -34,6 +43,7 @@ from weaklink.nemesis.package import Package
 from weaklink.nemesis.target import first_node, spelled_out
 
 T = TypeVar("T")
+_SystemBuilder = Callable[[SystemSpec], System]
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -88,10 +98,11 @@ class PlanBuilder:
         self._properties: Sequence[Property] = ()
         self._property_functions: dict[str, Any] = {}
         self._checkers: dict[str, Checker] = {}
+        self._usable = plan  # The plan without the parts that keep its system from being built.
         self._build()
         self.errors = [
             OptionError(path_in_plan(plan, error.path), error.message, error.code)
-            for error in self._override_errors() or self._errors
+            for error in self._errors
         ]
 
     def checkable(self) -> CheckablePlan:
@@ -133,6 +144,8 @@ class PlanBuilder:
             self._nodes = components.client_nodes(plan)
             self._build_workload()
             unbound = self._build_system()
+        if unbound:
+            self._check_overrides()
         if self._workload:
             self._errors += validation.check_workload(plan, self._workload, self.system)
         self._build_faults(unbound)
@@ -146,13 +159,13 @@ class PlanBuilder:
 
     def _build_services(self) -> System | None:
         """Build the services first, since they determine the workload's nodes, and return them."""
-        spec = components.system_spec(self.plan)
-        services = self._try(("system",), components.create_system, spec)
+        services = self._create_system(components.create_system, None)
+        spec = components.system_spec(self._usable)
         if services:
             self.system = self._try(("workload",), components.bind_workload, services, spec)
         self._nodes = self.system.nodes if self.system else node_names(self.plan.nodes)
         self._build_workload()
-        if self.system and components.system_spec(self.plan, self._workload) != spec:
+        if self.system and components.system_spec(self._usable, self._workload) != spec:
             self._build_system()
         return services
 
@@ -163,9 +176,44 @@ class PlanBuilder:
 
     def _build_system(self) -> System | None:
         if self._may_build(self.plan.system.name):
-            spec = components.system_spec(self.plan, self._workload)
-            self.system = self._try(("system",), components.build_system, spec)
+            self.system = self._create_system(components.build_system, self._workload)
         return self.system
+
+    def _create_system(self, build: _SystemBuilder, workload: Workload | None) -> System | None:
+        """Build the system, and record each error at the part of the plan that causes it.
+
+        If an override, the seeded bug or an option from the workload is the cause, build the
+        system without it, so that the rest of the plan can still be checked.
+        """
+        plan = self._usable
+        system, errors = _attempt(build, plan, workload)
+        own = effective_system(plan).options
+        passed = workload.system_options.keys() - own.keys() if workload else set[str]()
+        written = passed & plan.workload.options.keys() & {it.path[0] for it in errors if it.path}
+        usable, usable_workload, unexplained = plan, workload, []
+        for error in errors:
+            key = error.path[0] if error.path else None
+            if key in passed:
+                if key in written or not written:  # The others follow from the written ones.
+                    self._errors.append(_passed_option_error(plan, error))
+                usable_workload = None
+            elif name := _responsible_override(build, plan, workload, error):
+                path = path_in_plan(plan, ("system", *error.path))
+                prefix = "" if path[-1] == own_name(name) else f"{format_path(path)}: "
+                self._errors.append(
+                    OptionError(("overrides", name), prefix + error.message, error.code)
+                )
+                usable = _without_override(usable, name)
+            elif key == "bug" and "bug" in plan.system.options:
+                self._errors += error.under("system").errors
+                usable = replace(usable, system=without_bug(usable.system))
+            else:
+                unexplained.append(error)
+        if errors and not unexplained:
+            self._usable = usable
+            return self._create_system(build, usable_workload)
+        self._errors += OptionErrors(unexplained).under("system").errors
+        return system
 
     def _build_faults(self, system: System | None) -> None:
         plan = self.plan
@@ -173,6 +221,8 @@ class PlanBuilder:
         for index, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
             if not self._may_build(fault.name):
                 continue
+            if system:
+                self._errors += validation.check_fault_nodes(("nemesis", index), fault, system)
             if services:
                 fault = replace(fault, options=spelled_out(fault.options, services))
             package = self._try(
@@ -188,7 +238,7 @@ class PlanBuilder:
         plan = self.plan
         self._errors += validation.check_fault(path, fault, package.nemesis, system)
         if (to := fault.options.get("to")) and (node := first_node(fault.options, system)):
-            spec = components.system_spec(plan, self._workload)
+            spec = components.system_spec(self._usable, self._workload)
             self._try((*path, "to"), components.upgraded_system, spec, node, to)
         supported = components.build_driver(plan, system).supported_actions
         if missing := package.nemesis.needs - supported:
@@ -211,20 +261,50 @@ class PlanBuilder:
                 function = self._try(path, components.import_plugin, it.function)
                 self._property_functions[it.name] = function
 
-    def _override_errors(self) -> list[OptionError]:
-        """Return the errors in `overrides`, if the plan is valid without that key.
-
-        They replace the other errors, because the system reports an invalid override at the line
-        of the option that it overrides.
-        """
+    def _check_overrides(self) -> None:
+        """Check the names and types in `overrides`. Requires a valid system."""
         plan = self.plan
-        if plan.overrides and all(self._may_build(it.name) for it in (plan.system, plan.workload)):
-            plain = replace(plan, overrides={}, nemesis=())
-            with suppress(UserError):  # An error of the workload, which is already recorded.
-                errors = [*validation.check_overrides(plan, settings_of(plain, self._workload))]
-                if errors and not PlanBuilder(plain, imports_plugins=self._imports_plugins).errors:
-                    return errors
-        return []
+        if plan.overrides and self._workload:
+            errors = [*validation.check_overrides(plan, settings_of(plan, self._workload))]
+            paths = {error.path for error in errors}  # The system may have rejected them too.
+            self._errors = [it for it in self._errors if it.path not in paths] + errors
+
+
+def _attempt(
+    build: _SystemBuilder, plan: Plan, workload: Workload | None
+) -> tuple[System | None, Sequence[OptionError]]:
+    """Return the plan's system, or its errors with paths relative to the system."""
+    try:
+        return build(components.system_spec(plan, workload)), ()
+    except OptionErrors as error:
+        return None, error.errors
+    except WeaklinkError as error:
+        return None, [OptionError((), str(error))]
+
+
+def _without_override(plan: Plan, name: str) -> Plan:
+    return replace(plan, overrides={key: it for key, it in plan.overrides.items() if key != name})
+
+
+def _responsible_override(
+    build: _SystemBuilder, plan: Plan, workload: Workload | None, error: OptionError
+) -> str | None:
+    """Return an override without which the error disappears, preferring the option's own."""
+    for name in sorted(plan.overrides, key=lambda name: own_name(name) not in error.path):
+        _, remaining = _attempt(build, _without_override(plan, name), workload)
+        if str(error) not in map(str, remaining):
+            return name
+    return None
+
+
+def _passed_option_error(plan: Plan, error: OptionError) -> OptionError:
+    """Move the system's error about an option that the workload passes on to the workload."""
+    key, system = error.path[0], plan.system.name
+    path = ("workload", *error.path) if key in plan.workload.options else ("workload",)
+    if error.code is OptionCode.UNKNOWN_KEY:
+        message = f"the system {system!r} does not support `{key}`"
+        return OptionError(path, message, OptionCode.UNSUPPORTED)
+    return OptionError(path, f"`{key}` of the system {system!r}: {error.message}", error.code)
 
 
 def _placeholder_services(plan: Plan) -> dict[str, list[NodeId]]:

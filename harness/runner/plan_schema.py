@@ -71,6 +71,10 @@ def plan_json_schema() -> JsonSchema:
     for key, schema in typed.items():
         description = root["properties"][key]["description"]
         root["properties"][key] = annotate(schema, {"description": description})
+    for key, schema in root["properties"].items():
+        if key not in root["required"]:  # An optional key without a value has its default.
+            notes = {it: schema.pop(it, None) for it in ("description", "default")}
+            root["properties"][key] = annotate({"if": {"type": "null"}, "else": schema}, notes)
     by_system = _workload_schema(builder)
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -183,7 +187,7 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
     runs_as_service = {
         **_has("system", named({"enum": list(systems.DATABASES)}, *IMPLIED_SYSTEMS)),
         "anyOf": [
-            _has("properties", {"minItems": 1}),
+            _has("properties", {"type": "array", "minItems": 1}),
             _has("workload", named({"const": OPERATIONS}, *IMPLIED_WORKLOADS)),
         ],
     }

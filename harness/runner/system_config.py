@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from weaklink.harness.base.options import (
+    OptionCode,
     OptionError,
     OptionErrors,
     OptionPath,
@@ -77,6 +78,18 @@ def log_rules(plan: Plan) -> Logs:
     if errors:
         raise OptionErrors(errors)
     return combined
+
+
+def check_log_services(plan: Plan) -> Iterator[OptionError]:
+    """Yield an error for each unknown service in the `logs` of a plan whose system is valid."""
+    sections: dict[OptionPath, Any] = {("logs",): plan.logs.services}
+    for path, data in _log_sections(plan.system):
+        sections["system", *path] = data.get("services") if isinstance(data, Mapping) else None
+    for at, names in sections.items():
+        for name in names if isinstance(names, Mapping) else ():
+            if name not in plan.system.options.get("services", ()):
+                message = f"there is no service {name!r}"
+                yield OptionError((*at, "services", name), message, OptionCode.UNKNOWN_NAME)
 
 
 def _log_sections(system: Named) -> Iterator[tuple[tuple[str, ...], Any]]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 
-from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.errors import nearest
 from weaklink.harness.base.options import (
     OptionCode,
@@ -41,10 +40,11 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.op_templates import OperationTemplate
 from weaklink.harness.contracts.properties import Property, QueryProperty
 from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import System, everyone, is_own, short_name
+from weaklink.harness.contracts.system import System, check_node, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import moments, why_never
 from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan
+from weaklink.harness.runner.system_config import check_log_services
 from weaklink.systems import traits_of
 
 
@@ -124,7 +124,7 @@ def check_workload(plan: Plan, load: Workload, system: System | None) -> Iterato
 
 def _check_ops(plan: Plan, load: Workload, system: System | None) -> Iterator[OptionError]:
     """Check the operations that the plan lists."""
-    ops, fs = [op for op in plan.ops or () if op.f], load.asks or load.needs
+    ops = {index: op for index, op in enumerate(plan.ops or ()) if op.f}
     if ops and not load.listable:
         problem = f"the workload {plan.workload.name!r} makes its operations itself"
         message = f"{problem}: give only their times, such as {{at: 1s}}"
@@ -133,37 +133,35 @@ def _check_ops(plan: Plan, load: Workload, system: System | None) -> Iterator[Op
     if ops and len(ops) < len(plan.ops or ()):
         message = "some entries have an `f`, and some have none"
         yield OptionError(("ops",), message, OptionCode.CONFLICT)
-    for f in sorted({op.f for op in ops} - fs):
-        message = f"the workload {plan.workload.name!r} has no {f!r}: {nearest(f, fs)}"
-        yield OptionError(("ops",), message, OptionCode.UNKNOWN_NAME)
-    is_ours = not is_own(plan.workload.name) and plan.workload.name != OPERATIONS
-    for op in ops if is_ours else ():
-        if problem := _misshapen(op):
-            message = f"the {op.f} at {serialize_duration(op.at)}: {problem}"
-            yield OptionError(("ops",), message, OptionCode.INVALID_VALUE)
-    if (last := max((op.client or 0 for op in ops), default=0)) >= plan.concurrency:
-        message = f"client {last} takes a concurrency of {last + 1}: they count from 0"
-        yield OptionError(("ops",), message, OptionCode.CONFLICT)
-    known = everyone(system) if system else ()
-    for node in sorted({op.node for op in ops} - {"", *known}) if known else ():
-        message = f"there is no node {node!r}: {nearest(node, known)}"
-        yield OptionError(("ops",), message, OptionCode.UNKNOWN_NAME)
+    fs, known = load.asks or load.needs, everyone(system) if system else ()
+    is_built_in = not is_own(plan.workload.name) and plan.workload.name != OPERATIONS
+    for index, op in ops.items():
+        if op.f not in fs:
+            message = f"the workload {plan.workload.name!r} has no {op.f!r}: {nearest(op.f, fs)}"
+            yield OptionError(("ops", index, "f"), message, OptionCode.UNKNOWN_NAME)
+        if is_built_in:
+            yield from _check_arguments(("ops", index), op)
+        if op.client is not None and op.client >= plan.concurrency:
+            message = f"requires a `concurrency` of {op.client + 1}; clients are numbered from 0"
+            yield OptionError(("ops", index, "client"), message, OptionCode.CONFLICT)
+        if op.node and known:
+            yield from check_node(("ops", index, "node"), op.node, known)
 
 
-def _misshapen(op: Listed) -> str:
-    """Why no client could ask this. A node that breaks on it would get the blame."""
+def _check_arguments(path: OptionPath, op: Listed) -> Iterator[OptionError]:
+    """Reject malformed operations, since a node that fails on one would be blamed for it."""
 
     def is_list(value: object, length: int) -> bool:
         return isinstance(value, list | tuple) and len(value) == length
 
     if isinstance(op.key, list | dict):
-        return f"key: expected a number or a text, got {op.key!r}"
+        yield OptionError((*path, "key"), f"expected a number or a string, got {op.key!r}")
     if op.f == "cas" and not is_list(op.value, 2):
-        return f"value: expected [old, new], got {op.value!r}"
+        yield OptionError((*path, "value"), f"expected [old, new], got {op.value!r}")
     steps = op.value if isinstance(op.value, list | tuple) else [None]
     if op.f == "txn" and not all(is_list(step, 3) for step in steps):
-        return f"value: expected steps such as [[r, 1, null]], got {op.value!r}"
-    return ""
+        message = f"expected steps such as [[r, 1, null]], got {op.value!r}"
+        yield OptionError((*path, "value"), message)
 
 
 def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[OptionError]:
@@ -178,12 +176,20 @@ def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[Opti
             yield OptionError(("overrides", name), message, OptionCode.UNKNOWN_NAME)
 
 
+def check_fault_nodes(path: OptionPath, fault: Named, system: System) -> Iterator[OptionError]:
+    """Check that the nodes which a fault names exist. The fault's options may be invalid."""
+    from weaklink.nemesis.target import is_node, names_with_paths
+
+    for option in ("targets", "links"):
+        for at, name in names_with_paths(fault.options.get(option), (*path, option)):
+            if is_node(name):
+                yield from check_node(at, name, everyone(system))
+
+
 def check_fault(
     path: OptionPath, fault: Named, nemesis: Nemesis, system: System
 ) -> Iterator[OptionError]:
     """Check that the system supports a fault and has its targets."""
-    from weaklink.nemesis.target import nodes_named
-
     missing = sorted(nemesis.asks - system.supports)
     shards, there = fault.options.get("shards", 0), system.capabilities.shards
     if missing and not (
@@ -200,12 +206,6 @@ def check_fault(
     if not isinstance(system, ExternalSystem) and not nemesis.needs.isdisjoint(OF_PROGRAMS):
         message = f"{fault.name} is for programs and databases, and {system.name!r} is neither"
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
-    known = everyone(system)
-    for option in ("targets", "links"):
-        for name in nodes_named(fault.options.get(option)):
-            if name not in known:
-                message = f"there is no node {name!r}: {nearest(name, known)}"
-                yield OptionError((*path, option), message, OptionCode.UNKNOWN_NAME)
     for moment in moments(fault.options):
         if why := why_never(moment, system):
             yield OptionError((*path, "trigger"), why, OptionCode.UNSUPPORTED)
@@ -232,8 +232,10 @@ def _check_targets(
                 yield OptionError(there, message, OptionCode.CONFLICT)
     words = dict.fromkeys(word for group in groups for word in group if not target.is_node(word))
     cuts = fault.name == "partition" and "links" not in fault.options
+    written = [*target.names_with_paths(fault.options.get("targets"), there)]
     for place, whole in enumerate((*drawn, *words)):
         service, word = target.in_service(whole)
+        there = next((at for at, name in written if name == whole), (*path, "targets"))
         if service and service not in services:
             message = f"there is no service {service!r}: {nearest(service, [*services])}"
             yield OptionError(there, message, OptionCode.UNKNOWN_NAME)
@@ -364,11 +366,8 @@ def check_checkers(
     from weaklink.checker import REGISTRY
     from weaklink.checker.run.node_reports import NOTHING
 
-    services = plan.system.options.get("services", ()) if system else plan.logs.services
-    for name in plan.logs.services:
-        if name not in services:
-            message = f"there is no service {name!r}"
-            yield OptionError(("logs", "services", name), message, OptionCode.UNKNOWN_NAME)
+    if system:
+        yield from check_log_services(plan)
     for i, name in enumerate(plan.checkers):
         if name not in REGISTRY and not is_own(name):
             message = f"unknown checker {name!r}: {nearest(name, set(REGISTRY))}"

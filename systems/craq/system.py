@@ -14,7 +14,6 @@ from weaklink.harness.base.options import (
     Duration,
     OptionCode,
     OptionError,
-    OptionErrors,
     Options,
     Period,
 )
@@ -96,11 +95,8 @@ class CraqOptions(Options):
     session_timeout: Period = 1500 * MS
     bug: str | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
-        if errors := [
-            OptionError((key,), why, OptionCode.CONFLICT) for key, why in self._conflicts()
-        ]:
-            raise OptionErrors(errors)
+    def find_errors(self) -> Iterator[OptionError]:
+        return (OptionError((key,), why, OptionCode.CONFLICT) for key, why in self._conflicts())
 
     def _conflicts(self) -> Iterator[tuple[str, str]]:
         if not self.ensemble and self.managers > 1:

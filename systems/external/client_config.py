@@ -8,9 +8,9 @@ from typing import Annotated, Any
 
 from msgspec import Meta, field, json
 
-from weaklink.harness.base.options import OptionCode, OptionError, Options, raise_errors
+from weaklink.harness.base.options import OptionCode, OptionError, Options
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import Command, HttpRequest, require_one_of
+from weaklink.harness.contracts.requests import Command, HttpRequest, check_one_of
 from weaklink.systems.external.clients.http import ByHttp, check_http_requests
 from weaklink.systems.external.clients.jsonl_process import ByLines
 from weaklink.systems.external.clients.outcome import Heard, Way
@@ -49,11 +49,14 @@ class ClientOptions(Options):
     headers: Mapping[str, str] = {}
     follow_redirects: bool | str = False
 
-    def __post_init__(self) -> None:
-        require_one_of(self, ("http", "redis", "text", "sql", "command"))
-        raise_errors(self._check_requests())
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from check_one_of(self, ("http", "redis", "text", "sql", "command"))
+        if self.command and not self.operations:
+            message = "required for a `command` client; for example, [read, write]"
+            yield OptionError(("operations",), message, OptionCode.MISSING_KEY)
 
-    def _check_requests(self) -> Iterator[OptionError]:
+    def check_placeholders(self) -> Iterator[OptionError]:
+        """Yield an error for each placeholder that is unknown in the request that uses it."""
         for f, http in (self.http or {}).items():
             yield from check_http_requests(("http", f), http, example(f))
         for f, command in (self.redis or {}).items():
@@ -63,9 +66,6 @@ class ClientOptions(Options):
         for f, statements in self.sql.statements.items() if self.sql else ():
             yield from check_statements(("sql", f), statements, example(f))
         yield from check_placeholders(("command",), self.command, ("node", "address", "client"))
-        if self.command and not self.operations:
-            message = "required for a `command` client; for example, [read, write]"
-            yield OptionError(("operations",), message, OptionCode.MISSING_KEY)
         for name, value in self.headers.items():
             yield from check_placeholders(("headers", name), value, ())
 

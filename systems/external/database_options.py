@@ -16,6 +16,7 @@ from weaklink.harness.base.options import (
     MAX_COUNT,
     OneOrMany,
     Options,
+    OsString,
     PositiveDuration,
 )
 
@@ -51,7 +52,7 @@ class EtcdOptions(Options):
     election_timeout: PositiveDuration = 300 * MS
     lease: Positive = 2
     snapshot_every: Positive = 100_000
-    binary: str = "etcd"
+    binary: OsString = "etcd"
 
 
 class ZooKeeperServerOptions(Options):

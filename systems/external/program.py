@@ -23,10 +23,12 @@ import msgspec
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, nearest
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
+    OptionErrors,
+    OptionPath,
     Options,
     dump_options,
     raise_errors,
@@ -49,6 +51,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.requests import Command, HttpRequest
+from weaklink.harness.contracts.system import check_node
 from weaklink.harness.drivers.live.hosts.probe import modules
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.tunables import SCRIPTS
@@ -57,7 +60,13 @@ from weaklink.systems.external.client_config import client_factory, keyless_oper
 from weaklink.systems.external.clients.http import check_http_requests, render_request
 from weaklink.systems.external.clients.http_transport import Connection
 from weaklink.systems.external.clients.sql import BySql
-from weaklink.systems.external.clients.template import check_placeholders, picked, words_at, written
+from weaklink.systems.external.clients.template import (
+    check_placeholders,
+    picked,
+    with_paths,
+    words_at,
+    written,
+)
 from weaklink.systems.external.placeholders import Names, arguments
 from weaklink.systems.external.program_options import HealthcheckOptions, ProgramOptions
 
@@ -90,8 +99,6 @@ class Program(ExternalSystem):
         self._options, client = options, options.client
         self._files, self._environment = options.files or {}, options.environment or {}
         self._healthcheck = options.healthcheck or HealthcheckOptions()
-        self._clients = client_factory(client, self._find) if client else None
-        self._sql = BySql(client.sql) if client and client.sql else None
         self._forming = Forming()
         self._places: dict[NodeId, NodeAddress] = {}  # where nodes listen
         self._reach: NodeAddresses = {}  # where clients reach them
@@ -110,6 +117,8 @@ class Program(ExternalSystem):
             errors += _check_standalone(options, listens=listens)
         raise_errors(errors)
 
+        self._clients = client_factory(client, self._find) if client else None
+        self._sql = BySql(client.sql) if client and client.sql else None
         self._command = _located(words, self._files)
         self._missing = _find_missing_script(words, self._files)
         self.name = _name_of(words, self._command)
@@ -160,6 +169,8 @@ class Program(ExternalSystem):
         yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
         if ports:
             yield from check_placeholders(("url",), options.url, address)
+        if options.client:
+            yield from OptionErrors(options.client.check_placeholders()).under("client").errors
         if options.client and options.client.sql:
             for error in check_placeholders((), options.client.sql.url, address):
                 message = f"{error.message}. To send all clients to n1, add `node: n1`"
@@ -178,14 +189,21 @@ class Program(ExternalSystem):
         yield from check_placeholders(("restore",), options.restore, [*known, "backup"])
 
     def _check_nodes(self) -> Iterator[OptionError]:
-        named = {
-            ("bootstrap_node",): self._options.bootstrap_node,
-            ("client", "sql", "node"): self._sql.node if self._sql else "",
+        options, client = self._options, self._options.client
+        named: dict[OptionPath, str] = {
+            ("bootstrap_node",): options.bootstrap_node,
+            ("client", "sql", "node"): client.sql.node if client and client.sql else "",
         }
+        requests: list[tuple[OptionPath, object]] = [
+            (("join",), options.join),
+            (("post_start",), options.post_start),
+        ]
+        for f, http in (client.http or {}).items() if client else ():
+            requests += with_paths(("client", "http", f), http)
+        named |= {(*path, "node"): it.node for path, it in requests if isinstance(it, HttpRequest)}
         for path, node in named.items():
-            if node and node not in self.nodes:
-                message = f"there is no node {node!r}: {nearest(node, self.nodes)}"
-                yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+            if node:
+                yield from check_node(path, node, self.nodes)
 
     def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
         """Set the placeholders of all services, as the node that is launched next sees them."""

@@ -10,7 +10,7 @@ from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import nearest
-from weaklink.harness.base.options import Options, Period, Scalar
+from weaklink.harness.base.options import Options, OsString, Period, Scalar
 from weaklink.harness.contracts.requests import Command, HttpRequest
 from weaklink.systems.external.client_config import ClientOptions
 
@@ -44,7 +44,10 @@ _PORTS_SCHEMA = {
 PortNames = Annotated[list[str], Scalar("a list of port names", _PORTS_SCHEMA, _parse_ports)]
 NodeFilePath = Annotated[
     str,
-    Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$)).+", title="a relative path without `..`"),
+    Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$))[^\x00]+$", title="a relative path without `..`"),
+]
+VariableName = Annotated[
+    str, Meta(pattern=r"^[^=\x00]+$", title="a variable name without `=` or NUL characters")
 ]
 HostAndPort = Annotated[
     str, Meta(pattern=r"^[^:\s]+:\d{1,5}$", title="an address such as 127.0.0.1:5432")
@@ -124,7 +127,7 @@ class ProgramOptions(Options):
     client: ClientOptions | None = None
     ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
     files: dict[NodeFilePath, str] | None = None
-    environment: dict[str, str] | None = None
+    environment: dict[VariableName, OsString] | None = None
     peer_format: str = "{node}={address}:{client}"
     peer_separator: str = ","
     bootstrap_node: str = ""

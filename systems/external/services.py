@@ -47,15 +47,16 @@ from weaklink.harness.contracts.external_system import (
     fetch_state,
     node_url,
 )
-from weaklink.harness.contracts.nemesis import COUNTS, ROLES, Role
+from weaklink.harness.contracts.nemesis import COUNTS, ROLES, TRIGGER_NODE, Role
 from weaklink.harness.contracts.op_templates import OperationOptions, custom_operations
 from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
-from weaklink.harness.contracts.system import everyone, node_names
+from weaklink.harness.contracts.system import check_node, everyone, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, invoke
+from weaklink.harness.plan.renames import RENAMED_TARGETS
 from weaklink.systems import DATABASES
 from weaklink.systems.external.clients.outcome import HeardClient, Texts
-from weaklink.systems.external.clients.template import READS
+from weaklink.systems.external.clients.template import READS, with_paths
 from weaklink.systems.external.program import Program
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,
@@ -75,7 +76,8 @@ from weaklink.systems.external.sql import SqlDatabase
 # Words that mean something else already, in commands or as targets of faults.
 TAKEN = frozenset(
     {"node", "number", "data", "address", "clients", "client", "members", "peers", "member", "peer",
-     "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLES, *COUNTS}
+     "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLES, *COUNTS,
+     TRIGGER_NODE, *RENAMED_TARGETS}
 )  # fmt: skip
 _DATABASE_PROTOCOLS = {
     **dict.fromkeys(("postgres", "patroni", "galera"), RequestKind.SQL),
@@ -201,6 +203,10 @@ class Services(ExternalSystem):
         errors = [*check_request(request, [*placeholders, *_placeholders(self.services)])]
         with collect_errors(errors):
             request = replace(request, service=self._route(request))
+            if request.node:
+                errors += check_node(
+                    ("node",), request.node, self.services.get(request.service, self._of)
+                )
         raise_errors(errors)
         return request
 
@@ -387,19 +393,23 @@ def _leads(after: Mapping[str, Sequence[str]], name: str, to: str) -> bool:
     return to in known
 
 
+def _dependencies(path: OptionPath, service: ServiceOptions) -> list[tuple[OptionPath, str]]:
+    """Return each name in a service's `depends_on`, with its path below `path`."""
+    if isinstance(service.depends_on, dict):
+        return [((*path, name), name) for name in service.depends_on]
+    return [] if service.depends_on is None else with_paths(path, service.depends_on)
+
+
 def _start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
     """Return the services in groups, each of which depends only on earlier groups.
 
     A service also depends on those that its placeholders name, unless that would form a cycle.
     """
-    after = {
-        name: [it.depends_on] if isinstance(it.depends_on, str) else [*(it.depends_on or ())]
-        for name, it in services.items()
-    }
+    after = {name: [other for _, other in _dependencies((), it)] for name, it in services.items()}
     raise_errors(
-        _unknown_service(("services", name, "depends_on"), other, services)
-        for name, others in after.items()
-        for other in others
+        _unknown_service(path, other, services)
+        for name, it in services.items()
+        for path, other in _dependencies(("services", name, "depends_on"), it)
         if other not in services
     )
     for name, service in services.items():

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.options import Duration, Options
+from weaklink.harness.base.options import Duration, Options, OsString
 from weaklink.harness.client.coroutine import Ask, Running, Script
 from weaklink.harness.contracts.state_machine import ClientCore
 from weaklink.harness.contracts.stdio_node import Body, Service, StdioSystem, Topology
@@ -44,8 +44,8 @@ class MaelstromOptions(Options):
         topology: The neighbors that are suggested to each node. The broadcast workload sets it.
     """
 
-    bin: Annotated[str, Meta(min_length=1)]
-    args: tuple[str | int | float, ...] = ()
+    bin: Annotated[OsString, Meta(min_length=1)]
+    args: tuple[OsString | int | float, ...] = ()
     latency: Duration = 0
     latency_dist: Literal["constant", "uniform", "exponential"] = "constant"
     timeout: Duration = 5 * SECOND

@@ -18,7 +18,7 @@ later; the simple lock's may be another's by the time it would be removed, so it
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from random import Random
 from typing import Annotated, Any, Literal
 
@@ -299,9 +299,9 @@ class LockRecipeOptions(HolderOptions):
     repair: bool = False
     writes: Annotated[int, Meta(ge=1, le=100)] = 2
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if self.parts > 1 and self.pause_probability:
-            raise OptionError(("pause_probability",), "requires `parts: 1`", OptionCode.CONFLICT)
+            yield OptionError(("pause_probability",), "requires `parts: 1`", OptionCode.CONFLICT)
 
 
 def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
@@ -358,10 +358,10 @@ class HerdOptions(RecipeOptions):
     hold_time: Duration = 200 * MS
     retry_timeout: Duration | UnsetType = UNSET
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if self.hold_time < MIN_HOLD:
             message = f"expected at least {serialize_duration(MIN_HOLD)}, or the count is not exact"
-            raise OptionError(("hold_time",), message, OptionCode.OUT_OF_RANGE)
+            yield OptionError(("hold_time",), message, OptionCode.OUT_OF_RANGE)
 
 
 def herd(options: HerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:

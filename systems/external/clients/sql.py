@@ -98,10 +98,10 @@ class SqlClientOptions(Options):
     node: str = ""
     statements: ExtraKeys[str | list[str]] = field(default_factory=dict)
 
-    def __post_init__(self) -> None:
+    def find_errors(self) -> Iterator[OptionError]:
         if self.url.partition("://")[0] not in DRIVERS:
             expected = "postgresql://USER:PASSWORD@{address}:{client}/DATABASE or mysql://..."
-            raise OptionError(("url",), f"expected {expected}, got {self.url!r}")
+            yield OptionError(("url",), f"expected {expected}, got {self.url!r}")
 
 
 def check_statements(

@@ -91,29 +91,29 @@ def test_draws_go_through_all_alternatives_before_any_comes_again():
 
 
 @pytest.mark.parametrize(
-    ("targets", "code"),
+    ("targets", "path", "code"),
     [
-        ("leadr", "unknown-name"),
-        ("n01", "unknown-name"),
-        (["one", "majorty"], "unknown-name"),
-        ([], "invalid-value"),
-        ([["n1", "x"]], "unknown-name"),
-        (["n1", "n1"], "invalid-value"),
-        (7, "wrong-type"),
-        ({"n1": ["n2"]}, "wrong-type"),
+        ("leadr", "targets", "unknown-name"),
+        ("n01", "targets", "unknown-name"),
+        (["one", "majorty"], "targets.1", "unknown-name"),
+        ([], "targets", "invalid-value"),
+        ([["n1", "x"]], "targets.0.1", "unknown-name"),
+        (["n1", "n1"], "targets", "invalid-value"),
+        (7, "targets", "wrong-type"),
+        ({"n1": ["n2"]}, "targets", "wrong-type"),
     ],
 )
-def test_invalid_target_is_rejected(targets, code):
-    assert option_errors(package, "kill", targets=targets) == [("targets", code)]
+def test_invalid_target_is_rejected(targets, path, code):
+    assert option_errors(package, "kill", targets=targets) == [(path, code)]
 
 
 @pytest.mark.parametrize(
     ("grudge", "path", "code"),
     [
         ({"n1": "n2"}, "targets.n1", "wrong-type"),
-        ({"n1": ["n1"]}, "targets", "invalid-value"),
+        ({"n1": ["n1"]}, "targets.n1", "invalid-value"),
         ({"leader": ["n1"]}, "targets", "unknown-name"),
-        ({"n1": ["x"]}, "targets", "unknown-name"),
+        ({"n1": ["x"]}, "targets.n1", "unknown-name"),
     ],
 )
 def test_invalid_grudge_is_rejected(grudge, path, code):
@@ -168,7 +168,7 @@ def test_the_leader_of_a_service_is_its_own_where_another_has_one_too() -> None:
     ],
 )
 def test_a_word_twice_and_a_list_in_a_list_mean_different_nodes(targets, leaders, others):
-    target.check(targets)
+    assert not list(target.find_errors(targets))
     roles = {"n1": Role("leader", 1)}
     drawn = [one for one in target.alternatives(targets) for _ in range(20)]
     hits = [named(one, 3, roles, seed=seed) for seed, one in enumerate(drawn)]

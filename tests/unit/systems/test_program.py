@@ -53,7 +53,7 @@ READ = {"http": {"read": {"get": "/{key}"}}}
         ({"healthcheck": {"log": "{node} is up"}}, "healthcheck.log", "unknown-name"),
         ({"join": {"post": "/{nod}"}}, "join.post", "unknown-name"),
         ({"client": {"command": ["y"]}}, "client.operations", "missing-key"),
-        ({"client": {**READ, "command": ["y"]}}, "client", "conflict"),
+        ({"client": {**READ, "command": ["y"], "operations": ["read"]}}, "client", "conflict"),
         ({"client": {"http": {"read": {"gett": "/"}}}}, "client.http.read.gett", "unknown-key"),
         ({"client": {"http": {"read": {"get": "/", "put": "/"}}}}, "client.http.read", "conflict"),
         ({"client": {"http": {"add": [{"put": "/{x}"}]}}}, "client.http.add.0.put", "unknown-name"),

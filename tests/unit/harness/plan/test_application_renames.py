@@ -11,6 +11,7 @@ import yaml
 from weaklink.harness.plan.parser import ParsedPlan, parse_plan
 from weaklink.harness.plan.schema import dump_plan
 
+EACH = "{contains_each: '{a.id}'}"
 # Every old key also occurs in user data, where it must stay as it is.
 DATA = "{value: 1, at: 2, keep: 3, missing: 4, once: 5, nodes: 6, finds: nothing, wait: 7}"
 ENVIRONMENT = "{wait: a, first: b, nodes: c, once: d, value: e}"
@@ -25,7 +26,7 @@ def read(directory: Path, text: str, *overrides: str, **environ: str) -> ParsedP
 def assert_equivalent(directory: Path, old: str, new: str, *overrides: str) -> None:
     expected, translated = read(directory, new), read(directory, old, *overrides)
     assert translated.require_valid() == expected.require_valid()
-    assert translated.warnings and not expected.warnings
+    assert translated.deprecations and not expected.deprecations
 
 
 def test_old_program_keys_are_translated(tmp_path: Path) -> None:
@@ -128,9 +129,15 @@ def with_property(entry: Any) -> str:
         ("finds: '{order.count}'", "expect: '{order.count}'"),
         ("finds: '{order.id}'", "expect: {contains_each: '{order.id}'}"),
         ("json: '{order.id}', finds: '{order.item}'", "json: '{order.id}', expect: '{order.item}'"),
-        ("finds: 1, times: once", "expect: 1, occurs: exactly_once"),
-        ("finds: 1, times: at least once", "expect: 1, occurs: at_least_once"),
-        ("finds: 1, times: at most once", "expect: 1, occurs: at_most_once"),
+        *(
+            (f"finds: '{{a.id}}', times: {old}", f"expect: {EACH}, occurs: {new}")
+            for old, new in [
+                ("once", "exactly_once"),
+                ("at least once", "at_least_once"),
+                ("at most once", "at_most_once"),
+            ]
+        ),
+        ("finds: 1, times: once", "expect: 1"),
         ("finds: empty", "expect: {equals: empty}"),
         ("finds: {min: 1}", "expect: {equals: {min: 1}}"),
         ("finds: {at least: 1, a: 2}", "expect: {equals: {at least: 1, a: 2}}"),

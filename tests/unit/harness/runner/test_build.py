@@ -94,7 +94,7 @@ def test_fault_that_the_driver_cannot_do_is_refused(monkeypatch: pytest.MonkeyPa
 
 def test_role_that_no_node_of_the_system_has_is_refused() -> None:
     assert plan_errors(plan("raft", fault="kill", targets=["leader", "head"])) == [
-        ("nemesis.0.targets", "unknown-name")
+        ("nemesis.0.targets.1", "unknown-name")
     ]
     assert plan_errors(plan(fault="kill", targets="head")) == []
 

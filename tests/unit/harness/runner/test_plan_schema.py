@@ -71,6 +71,17 @@ def test_every_plan_in_the_repository_matches_the_schema() -> None:
     assert {path: found for path, found in errors.items() if found} == {}
 
 
+@pytest.mark.parametrize("key", ["nemesis", "driver_options", "description", "properties"])
+def test_optional_key_without_a_value_is_accepted(key: str) -> None:
+    load_plan({**BASE, key: None})
+    assert schema_errors({**BASE, key: None}) == []
+
+
+def test_schema_rejects_an_empty_request_path() -> None:
+    assert schema_errors({**BASE, "system": {**PROGRAM, "join": {"get": "/"}}}) == []
+    assert schema_errors({**BASE, "system": {**PROGRAM, "join": {"get": ""}}}) != []
+
+
 def test_saved_plans_match_the_schema() -> None:
     for path in repository_plans()[::10]:
         saved = dump_plan(read_plan(path, environ=AsWritten()))

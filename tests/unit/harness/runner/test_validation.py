@@ -159,3 +159,170 @@ def test_error_does_not_quote_a_secret(monkeypatch: pytest.MonkeyPatch) -> None:
         load_plan(write("system: {name: craq, lease: '${TOKEN}'}\nworkload: '${TOKEN}'"))
     assert len(raised.value.issues) == 2
     assert "s3cret" not in str(raised.value)
+
+
+RAFT = "system: raft\nworkload: register\n"
+APP = (
+    "driver: live\nworkload: {operations: {order: {get: /}}}\nsystem:\n  command: [x, '{client}']\n"
+)
+
+
+def located(text: str) -> list[str]:
+    """Return each issue as "line path code"."""
+    return [f"{at.rpartition(':')[2]} {path} {code}" for at, path, code in issues(text)]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (APP + "  join: {get: /, node: n9}", "5 system.join.node"),
+        (APP + "  post_start: {get: /, node: n9}", "5 system.post_start.node"),
+        (
+            APP + "  client: {http: {read: [{get: /, node: n9}]}}",
+            "5 system.client.http.read.0.node",
+        ),
+        (APP + "  logs: {services: {db: {forbid: x}}}", "5 system.logs.services.db"),
+        (APP.replace("get: /", "get: /, node: n9"), "2 workload.operations.order.node"),
+        (
+            APP + "properties: [{name: p, always: {get: /, node: n9, expect: 1}}]",
+            "5 properties.0.always.node",
+        ),
+    ],
+)
+def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
+    assert located(text) == [f"{expected} unknown-name"]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            APP + "  client: {http: {read: {get: '/{kye}'}}}\n  bootstrap_node: n9",
+            ["5 system.client.http.read.get unknown-name", "6 system.bootstrap_node unknown-name"],
+        ),
+        (
+            RAFT + "overrides: {zz: 1}\ncheckers: [nope]",
+            ["3 overrides.zz unknown-name", "4 checkers.0 unknown-name"],
+        ),
+        (
+            "system: {name: raft, bug: nope}\nworkload: kv\nnemesis: [{fault: kill, targets: n9}]",
+            ["1 system.bug unknown-name", "3 nemesis.0.targets unknown-name"],
+        ),
+        (
+            "system: nope.yaml\nworkload: register\nrate: x",
+            ["1 system unreadable-file", "3 rate wrong-type"],
+        ),
+        (
+            RAFT + "nemesis:\n- fault: kill\n  wipe: 7\n  targets: n9",
+            ["5 nemesis.0.wipe wrong-type", "6 nemesis.0.targets unknown-name"],
+        ),
+        (
+            RAFT + "nemesis:\n- fault: bump-clock\n  every: 1s\n  targets: x\n  jitter: 1s",
+            [
+                "5 nemesis.0.every missing-key",
+                "6 nemesis.0.targets unknown-name",
+                "7 nemesis.0.jitter missing-key",
+            ],
+        ),
+        (
+            "system: craq\nworkload:\n  name: kv\n  hot_keys: 9999\n  bound: 1s",
+            ["4 workload.hot_keys out-of-range", "5 workload.bound conflict"],
+        ),
+    ],
+)
+def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> None:
+    assert located(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            RAFT + "overrides:\n  timeout: 2s\n  spares: 7\n  zz: 1",
+            ["5 overrides.spares out-of-range", "6 overrides.zz unknown-name"],
+        ),
+        (
+            "system: craq\nworkload: register\noverrides: {heartbeat: 1s}",
+            ["3 overrides.heartbeat conflict"] * 2,
+        ),
+        (
+            "system: raft\nworkload: {name: kv, read_mode: eventual}",
+            ["2 workload.read_mode invalid-value"],
+        ),
+        (
+            "system: toy\nworkload: {name: kv, read_mode: bounded, bound: 1s}",
+            ["2 workload.read_mode unsupported", "2 workload.bound unsupported"],
+        ),
+        (
+            RAFT
+            + "ops:\n- {at: 2s, client: 0, f: wrte}\n- {at: 1s, client: 77, f: read, node: n9}",
+            ["4 ops.0.f unknown-name", "5 ops.1.client conflict", "5 ops.1.node unknown-name"],
+        ),
+        (
+            RAFT + "nemesis:\n- fault: kill\n  targets:\n  - n1\n  - n9\n  - laeder",
+            ["7 nemesis.0.targets.1 unknown-name", "8 nemesis.0.targets.2 unknown-name"],
+        ),
+    ],
+)
+def test_error_is_located_where_the_value_was_written(text: str, expected: list[str]) -> None:
+    assert located(text) == expected
+
+
+@pytest.mark.parametrize("name", ["expendable", "that-node"])
+def test_service_cannot_have_a_deprecated_target_name(name: str) -> None:
+    text = f"driver: live\nworkload: register\nsystem: {{services: {{{name}: redis}}}}"
+    assert located(text) == [f"3 system.services.{name} conflict"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "  environment: {A=B: c}",
+        '  environment: {"A\\0": c}',
+        '  environment: {A: "\\0"}',
+        '  files: {"a\\0": b}',
+        '  backup: [cp, "\\0"]',
+        "  join: {get: ''}",
+        'nemesis: {fault: exec, command: ["\\0"]}',
+    ],
+)
+def test_text_that_cannot_be_used_is_rejected(text: str) -> None:
+    assert [(at, code) for at, _, code in issues(APP + text)] == [("x.yaml:5", "invalid-value")]
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("expect: {min: 9, max: 1}", "expect.min conflict"),
+        ("expect: empty, occurs: at_most_once", "occurs conflict"),
+        ("expect: empty, every: 0s", "every out-of-range"),
+        ("expect: not_emtpy", "expect invalid-value"),
+        ("expect: Empty", "expect invalid-value"),
+    ],
+)
+def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
+    text = APP + f"properties: [{{name: p, always: {{get: /, {query}}}}}]"
+    assert located(text) == [f"5 properties.0.always.{expected}"]
+
+
+def test_old_property_that_would_now_be_rejected_keeps_its_meaning() -> None:
+    text = APP + "promises: [{p: {always: {get: /, finds: not_emtpy, times: once}}}]"
+    (entry,) = load_plan(write(text)).properties
+    assert entry["always"] == {"get": "/", "expect": {"equals": "not_emtpy"}}
+
+
+def test_old_override_of_nodes_applies_to_a_single_program() -> None:
+    assert load_built_plan(write(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
+
+
+def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
+    text = APP + "properties: [{name: p, always: {get: /, expect: {equal: 1}}}]"
+    with pytest.raises(PlanError, match="'equals'"):
+        load_plan(write(text))
+
+
+def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("W", "true")
+    with pytest.raises(PlanError) as raised:
+        load_plan(write(RAFT + "nemesis: {fault: kill, wipe: '${W}'}"))
+    assert raised.value.issues[0].message.count("${W}") == 1
