@@ -189,13 +189,11 @@ class PlanBuilder:
         system, errors = _attempt(build, plan, workload)
         own = effective_system(plan).options
         passed = workload.system_options.keys() - own.keys() if workload else set[str]()
-        written = passed & plan.workload.options.keys() & {it.path[0] for it in errors if it.path}
         usable, usable_workload, unexplained = plan, workload, []
         for error in errors:
             key = error.path[0] if error.path else None
             if key in passed:
-                if key in written or not written:  # The others follow from the written ones.
-                    self._errors.append(_passed_option_error(plan, error))
+                self._errors.append(_passed_option_error(plan, error))
                 usable_workload = None
             elif name := _responsible_override(build, plan, workload, error):
                 path = path_in_plan(plan, ("system", *error.path))

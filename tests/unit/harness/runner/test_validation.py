@@ -250,8 +250,8 @@ def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> 
             ["2 workload.read_mode invalid-value"],
         ),
         (
-            "system: toy\nworkload: {name: kv, read_mode: bounded, bound: 1s}",
-            ["2 workload.read_mode unsupported", "2 workload.bound unsupported"],
+            "system: toy\nworkload: {name: register, read_mode: sync}",
+            ["2 workload.read_mode unsupported"],
         ),
         (
             RAFT
