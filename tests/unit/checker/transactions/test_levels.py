@@ -106,7 +106,7 @@ def test_a_search_that_may_not_go_on_leaves_it_unknown() -> None:
     observed = seen(isolation_levels.nearly_serial(SEARCHED[0]))
     verdict = judge(observed, level("serializable"), Spent())
     assert verdict.verdict == Verdict.UNKNOWN
-    assert verdict.cause.startswith("time limit of 1 s: "), verdict.cause
+    assert verdict.cause.code == Code.TIME_LIMIT
 
 
 def test_compiled_loops_say_what_plain_python_says(

@@ -73,7 +73,7 @@ def test_they_are_saved_with_the_plan(tmp_path: Path) -> None:
     ("changes", "said"),
     [
         ({"concurrency": 8}, "they are 8 of the 8 clients"),
-        ({"system": "zookeeper", "workload": "lock"}, "lock's clients cannot be moved"),
+        ({"system": "zookeeper", "workload": "lock"}, "pinned_clients: .* lock cannot be moved"),
         ({"pinned_clients": {"reader": 1}}, "did you mean 'readers'"),
     ],
 )

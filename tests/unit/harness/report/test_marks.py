@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.checker import Anomaly, Edge
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import describe
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op, seen
@@ -53,17 +55,36 @@ def test_words_of_a_mark() -> None:
 def test_marks_are_counted_on_the_page() -> None:
     lines = [event(0, "0x1"), event(1, "0x1"), event(2, "0x1", "opened", "session")]
     assert observed_counts(lines) == [("watch events", "2 changed"), ("sessions", "1 opened")]
-    facts = dict(_facts(Plan("x", Named("zookeeper"), Named("tree")), History(lines)))
+    facts = dict(
+        _facts(
+            Plan("x", Named("zookeeper"), Named("tree")),
+            SystemInfo("zookeeper", DriverKind.SIM),
+            History(lines),
+        )
+    )
     assert facts["watch events"] == "2 changed" and observed_counts([]) == []
 
 
 def test_page_names_the_hosts_where_they_are_not_this_machine() -> None:
     plan = Plan("x", Named("craq"), Named("register"), nodes=1)
-    assert dict(_facts(plan, History([])))["system"] == "craq, 1 node"
-    assert "hosts" not in dict(_facts(plan, History([])))
+    assert (
+        dict(_facts(plan, SystemInfo("craq", DriverKind.SIM), History([])))["system"]
+        == "craq, 1 node"
+    )
+    assert "hosts" not in dict(_facts(plan, SystemInfo("craq", DriverKind.SIM), History([])))
     away = replace(plan, hosts=("ssh://root@a", "ssh://root@b:23"))
-    assert dict(_facts(away, History([])))["hosts"] == "ssh://root@a, ssh://root@b:23"
-    assert dict(_facts(replace(plan, hosts="namespaces"), History([])))["hosts"] == "namespaces"
+    assert (
+        dict(_facts(away, SystemInfo("craq", DriverKind.SIM), History([])))["hosts"]
+        == "ssh://root@a, ssh://root@b:23"
+    )
+    assert (
+        dict(
+            _facts(
+                replace(plan, hosts="namespaces"), SystemInfo("craq", DriverKind.SIM), History([])
+            )
+        )["hosts"]
+        == "namespaces"
+    )
 
 
 def test_words_never_lie_on_one_another_nor_outside_and_important_ones_are_there() -> None:

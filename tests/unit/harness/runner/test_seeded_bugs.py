@@ -31,7 +31,7 @@ def planted(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     room.VARIANTS = {"slower": Variant("waits longer", CORRECT, slower, ())}  # type: ignore[attr-defined]
     monkeypatch.setitem(__import__("sys").modules, "a_room_of_bugs", room)
     monkeypatch.setitem(systems.BUGS, "zookeeper", ("a_room_of_bugs",))
-    monkeypatch.setitem(workloads.BUGS, "register", "a_room_of_bugs")
+    monkeypatch.setitem(workloads.BUGS, "lock", "a_room_of_bugs")
     yield
 
 
@@ -47,7 +47,7 @@ def test_a_bug_that_is_not_there_is_refused_with_the_nearest_name() -> None:
     with pytest.raises(UserError, match="bug: unknown 'slowr': did you mean 'slower'"):
         components.build_system(SystemSpec("zookeeper", 3, {"bug": "slowr"}))
     with pytest.raises(PlanError, match=r"workload.*bug: unknown 'slowr'"):
-        load_plan(bundled_plan("zookeeper-sync-reads"), ["workload.bug=slowr"])
+        load_plan(bundled_plan("lock-simple"), ["workload.bug=slowr"])
 
 
 def test_concurrency_that_leaves_half_a_client_is_refused() -> None:

@@ -95,9 +95,11 @@ def test_refusing_variant_does_nothing_at_all() -> None:
     assert {(op.type, op.error) for op in ended} == {(FAIL, "refused")}
 
 
-@pytest.mark.parametrize(("nodes", "options"), [(0, {}), (2, {"bug": "refuse-al"})])
-def test_bad_options_are_refused(nodes: int, options: dict[str, Any]) -> None:
-    with pytest.raises(UserError, match="system 'toy'"):
+@pytest.mark.parametrize(
+    ("nodes", "options", "key"), [(0, {}, "nodes"), (2, {"bug": "refuse-al"}, "bug")]
+)
+def test_bad_options_are_refused(nodes: int, options: dict[str, Any], key: str) -> None:
+    with pytest.raises(UserError, match=f"^{key}: "):
         build_system(SystemSpec("toy", nodes, options))
 
 

@@ -256,5 +256,5 @@ def test_natives_work_on_a_tree() -> None:
 
 
 def test_unknown_read_mode_is_refused() -> None:
-    with pytest.raises(UserError, match="read_mode: expected plain or sync, got 'stale'"):
+    with pytest.raises(UserError, match=r"^read_mode: .*'stale'"):
         build_system(SystemSpec("zookeeper", 3, {"read_mode": "stale"}))
