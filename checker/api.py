@@ -91,10 +91,14 @@ def _recorded(ops: list[Op]) -> History:
     their order."""
     for i, op in enumerate(check_types(ops, "history")):
         if type(op.time) is not int:
-            raise HistoryError(f"history:{i + 1}: time is {op.time!r}; it must be whole ns")
+            raise HistoryError(
+                f"history:{i + 1}: time is {op.time!r}; it must be whole ns", line=i + 1
+            )
         for value in (op.value, op.key, op.observed):
             if type(value).__module__ == "numpy":
-                raise HistoryError(f"history:{i + 1}: {value!r} is NumPy's; use its .item()")
+                raise HistoryError(
+                    f"history:{i + 1}: {value!r} is NumPy's; use its .item()", line=i + 1
+                )
     if len(ops) < 3 or len({op.time for op in ops}) > 1:
         return History(ops)
     return History([replace(op, time=i) for i, op in enumerate(ops)], timed=False)

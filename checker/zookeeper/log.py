@@ -15,7 +15,7 @@ from msgspec import UNSET, Struct, ValidationError, convert
 from weaklink.checker.base.intervals import runs
 from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.zookeeper.request import ADMINISTRATION, KNOWN, PARTS, SHAPES, fits, is_same
-from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import zxid
 from weaklink.harness.history.history import History
@@ -195,9 +195,9 @@ def ask_for_fields(history: History, source: Path) -> None:
         for number, entry in enumerate(dump.log, 1):
             given = entry if isinstance(entry, Mapping) else ()
             if missing := ", ".join(name for name in NEEDED if name not in given):
-                raise HistoryError(
-                    f"{source.parent / node}/log.jsonl:{number}: no {missing}: an entry of the log "
-                    f"has {', '.join(NEEDED)}, time and error"
+                raise HistoryError.at(
+                    SourceLocation(f"{source.parent / node}/log.jsonl", number),
+                    f"no {missing}: an entry of the log has {', '.join(NEEDED)}, time and error",
                 )
 
 

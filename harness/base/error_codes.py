@@ -101,6 +101,7 @@ class ErrorCode(StrEnum):
     GITHUB_REQUEST_FAILED = "github-request-failed"
 
     # Unexpected exceptions
+    INVALID_RETURN_VALUE = "invalid-return-value"
     USER_CODE_ERROR = "user-code-error"
     INTERNAL_ERROR = "internal-error"
 

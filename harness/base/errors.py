@@ -39,7 +39,7 @@ class ErrorFields(TypedDict, total=False):
         log_path: The log file of the process.
         log_tail: The last lines of that log.
         output: Text from another program or from user code, such as a command's error output.
-        exception: The type of an unexpected exception.
+        exception: The type of an unexpected exception; see `exception_type`.
         function: The qualified name of the function that raised that exception.
         peers_down: Whether other nodes were down or partitioned when the node failed.
         time_ns: When the error occurred, since the start of the run.
@@ -185,6 +185,14 @@ class HistoryError(UserError):
 
     code: str = ErrorCode.INVALID_HISTORY
 
+    @classmethod
+    def at(cls, location: SourceLocation, message: str) -> HistoryError:
+        """Create the error for one line. The source is empty if the history is not from a file."""
+        source, line = location
+        if not source:
+            return cls(f"line {line}: {message}", line=line)
+        return cls(f"{location}: {message}", path=source, line=line)
+
 
 class InfrastructureError(WeaklinkError):
     """A host, a process or a node failed. There is no default code."""
@@ -214,7 +222,7 @@ def describe_exception(error: BaseException) -> ErrorInfo:
         return error.info
     name, place = type(error).__name__, raised_at(error)
     first_line = shortened("".join(str(error).splitlines()[:1]))
-    fields = ErrorFields(exception=name, output=first_line)
+    fields = ErrorFields(exception=exception_type(error), output=first_line)
     for frame, _ in walk_tb(error.__traceback__):
         fields["function"] = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
     if isinstance(error, OSError):
@@ -223,17 +231,32 @@ def describe_exception(error: BaseException) -> ErrorInfo:
     return ErrorInfo(str(code), f"{name}{': ' if first_line else ''}{first_line}{place}", fields)
 
 
+def is_internal_name(name: str) -> bool:
+    """Return whether a qualified name is Weaklink's own, and so may change in any release."""
+    return name.partition(".")[0] in ("weaklink", "weaklink_guest")
+
+
+def exception_type(error: BaseException) -> str:
+    """Return a name for an exception's type that does not change between releases.
+
+    Weaklink's own exceptions are named by their code, or else by their nearest built-in base class.
+    """
+    if isinstance(error, WeaklinkError):
+        return error.info.code
+    return next(cls.__name__ for cls in type(error).__mro__ if not is_internal_name(cls.__module__))
+
+
 def raised_at(error: BaseException) -> str:
-    """Where the user's own code raised this, or called what did, as " (file.py:12)"; "" where none
-    of theirs was running."""
+    """Return the innermost line of user code in a traceback, as " (file.py:12)", or ""."""
     libraries = (sysconfig.get_path("stdlib"), "<")
-    place, trace = "", error.__traceback__
-    while trace is not None:
-        code, module = trace.tb_frame.f_code, str(trace.tb_frame.f_globals.get("__name__"))
-        is_ours = module.partition(".")[0] == "weaklink" or "site-packages" in code.co_filename
-        if not is_ours and not code.co_filename.startswith(libraries):
-            place = f" ({code.co_filename}:{trace.tb_lineno})"
-        trace = trace.tb_next
+    place = ""
+    for frame, line in walk_tb(error.__traceback__):
+        names, file = frame.f_globals, frame.f_code.co_filename
+        # The frames of compiled modules, such as uvloop, have relative file names.
+        is_installed = "site-packages" in f"{file} {names.get('__file__')}"
+        is_ours = is_internal_name(str(names.get("__package__") or names.get("__name__")))
+        if not (is_ours or is_installed or file.startswith(libraries) or file.endswith(".pyx")):
+            place = f" ({file}:{line})"
     return place
 
 

@@ -22,6 +22,7 @@ class NoteCode(StrEnum):
     MESSAGES_PER_OPERATION = "messages-per-operation"
     CONNECTIONS_REFUSED = "connections-refused"
     CONTROLLER_STALLED = "controller-stalled"
+    ADAPTER_METHOD_FAILED = "adapter-method-failed"
     NODE_RESTARTED = "node-restarted"
     NO_NETWORK_ISOLATION = "no-network-isolation"
     SERVICE_UNREACHABLE = "service-unreachable"

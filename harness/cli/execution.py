@@ -156,11 +156,16 @@ def outcome_of(outcome: RunResult | InfrastructureError, plan: Plan, command: st
     return broken(plan, datetime.now().astimezone(), None, command, outcome.info)
 
 
+def error_signature(plan: Plan, error: ErrorInfo) -> str:
+    """Return the failure signature of a run that an error prevented from finishing."""
+    signature = Signature.from_finding("error", Verdict.INVALID, error_finding(error))
+    return f"{system_name(plan)}: {signature}"
+
+
 def broken(
     plan: Plan, started: datetime, folder: Path | None, command: str, error: ErrorInfo
 ) -> RunResult:
     """The outcome of a run that the harness did not bring to its end."""
-    signature = Signature.from_finding("error", Verdict.INVALID, error_finding(error))
     return RunResult(
         plan=plan.name,
         title=plan.title,
@@ -173,7 +178,7 @@ def broken(
         duration_s=round((datetime.now().astimezone() - started).total_seconds(), 3),
         ops=0,
         command=command,
-        failure=f"{system_name(plan)}: {signature}",
+        failure=error_signature(plan, error),
         headline=unfinished(error),
         error=error,
     )

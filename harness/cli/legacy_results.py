@@ -4,17 +4,18 @@ Without the conversion, every known failure would be reported as new when it rec
 signatures are never parsed. Instead, a few saved runs of each one are examined again:
 
 1. The saved history is checked again, which runs no code from the plan.
-2. A node crash is recovered from its record in results.json, because it may be hard to reproduce.
-3. Otherwise, as for a violated invariant, the saved plan is run again with its seed. This happens
-   only if the caller trusts the plan; if not, the run is left for a later command.
+2. Text from another program or from the user's code, such as the log of a crashed node, is taken
+   from the record in results.json.
+3. Otherwise, as for a bundled system's invariant, the saved plan is run again with its seed. This
+   happens only if the caller trusts the plan; if not, the run is left for a later command. The
+   code under test may have changed, so the replay counts only if it agrees with the record.
 
-The signature is then replaced in results.json, failures.json and the campaign tallies. A failure
-that no longer reproduces keeps its old signature.
+The signature is then replaced in results.json, failures.json and the campaign tallies. Without such
+evidence, a failure keeps its old signature: a new bug must never inherit an old one's record.
 """
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -24,14 +25,15 @@ from pathlib import Path
 from msgspec import MsgspecError, Struct, convert
 from msgspec.structs import replace
 
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, WeaklinkError
-from weaklink.harness.cli.execution import attempt, outcome_of
+from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.notes import RunNote
+from weaklink.harness.cli.execution import attempt, error_signature, outcome_of
+from weaklink.harness.cli.legacy_records import is_same_failure, recorded_error, recorded_finding
 from weaklink.harness.cli.terminal import say
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+from weaklink.harness.history.comparison import comparable_events
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.isolation import patience
 from weaklink.harness.runner.process_pool import carry_out
@@ -43,11 +45,13 @@ from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_finding
 from weaklink.harness.store.ownership import FAILURE_DATABASE, RUN_DIRECTORY_NAME, check_replaceable
 from weaklink.harness.store.run_directory import (
+    HISTORY,
     PLAN,
     RESULTS,
     SIGNATURE_VERSION,
     SIGNATURE_VERSION_KEY,
     ask_inside,
+    contents,
     decoded,
     exclusive_lock,
     load_results,
@@ -58,24 +62,25 @@ from weaklink.harness.store.triage import FAILURES, Failure
 
 MAX_SAMPLES = 3  # Runs that are examined per old signature.
 
-# How version 1 recorded a crash. Later releases do not write this format.
-_CRASH_RECORD = re.compile(
-    r"node (?P<node>\S+) ended by itself \((?P<how>exit code|signal) (?P<number>\d+)\)"
-    r"(?:; \d+ times in all)?; last lines of .*?: (?P<log>(?:\n  (?:(?!; node ).)*)*)"
-)
-
 
 class _LegacyRun(Struct):
     """The parts of a version 1 results.json that the conversion needs."""
 
     failure: str = ""
-    exit: int = 0
     started: str = ""
     results: dict[str, Judged] = {}
+    notes: tuple[str | RunNote, ...] = ()
 
+    @property
+    def check(self) -> str:
+        """The check that failed, or "" if the run ended with an error."""
+        return next(iter(decisive(self.results)), "")
 
-class _UntrustedPlan(Exception):
-    """The conversion of a run needs a replay that the caller did not allow."""
+    def record(self, check: str) -> str:
+        """Return the text that describes a check's result, or the error if `check` is empty."""
+        if check:
+            return self.results[check].cause or self.results[check].headline
+        return str(self.notes[0]) if self.notes else ""
 
 
 def convert_signatures(results: Path, may_replay: Callable[[Plan], bool]) -> None:
@@ -89,14 +94,11 @@ def convert_signatures(results: Path, may_replay: Callable[[Plan], bool]) -> Non
     """
     for old, runs in _legacy_failures(results).items():
         try:
-            samples = {
-                folder: signature
-                for folder in sorted(runs, key=lambda folder: folder.name)[-MAX_SAMPLES:]
-                if (signature := _current_signature(folder, runs[folder], may_replay))
-            }
-            _rewrite(results, old, runs, samples)
-        except _UntrustedPlan:
-            continue
+            samples = _examine_samples(runs, may_replay)
+            if any(samples.values()) or len(samples) >= min(len(runs), MAX_SAMPLES):
+                _rewrite(results, old, runs, samples)
+            elif samples:  # A later command may be able to replay the other runs.
+                _rewrite(results, old, {folder: runs[folder] for folder in samples}, samples)
         except (OSError, UserError) as error:
             say(f"cannot convert the saved failure {old!r}: {error}", err=True)
 
@@ -117,13 +119,22 @@ def results_with_findings(folder: Path, plan: Plan) -> Mapping[str, Judged]:
     This may run `plan`, which must be the run's own.
 
     Raises:
-        UserError: If the run directory cannot be read.
+        UserError: If the run directory cannot be read, or if the replay shows another failure.
     """
-    saved = convert(load_results(folder).get("results", {}), dict[str, Judged])
-    if all(one.findings or one.verdict != Verdict.INVALID for one in saved.values()):
-        return saved
-    recovered = _recover_findings(folder, saved)
-    return recovered if recovered.keys() == saved.keys() else _replay(plan).results
+    run = convert(load_results(folder), _LegacyRun)
+    invalid = {name: one for name, one in run.results.items() if one.verdict == Verdict.INVALID}
+    if all(one.findings for one in invalid.values()):
+        return run.results
+    recovered = _recover_findings(folder, plan, run.results)
+    if invalid.keys() <= recovered.keys():
+        return run.results | recovered
+    check = run.check if run.check in invalid else next(iter(invalid))  # It may be expected.
+    if outcome := _reproduce(folder, plan, run, check):
+        return outcome.results
+    raise UserError(
+        f"{folder}: an earlier version saved this run, and a replay does not show the same "
+        "failure. Run the plan again, and shrink the new run."
+    )
 
 
 def _legacy_failures(results: Path) -> dict[str, dict[Path, _LegacyRun]]:
@@ -147,31 +158,52 @@ def _may_be_legacy(path: Path) -> bool:
         return SIGNATURE_VERSION_KEY.encode() not in file.read(64)
 
 
-def _current_signature(folder: Path, run: _LegacyRun, may_replay: Callable[[Plan], bool]) -> str:
-    """Return the current signature of a run's failure, or "" if it cannot be determined."""
-    try:
-        plan = read_plan(folder / PLAN, ["test_count=1"])
-    except UserError:
-        return ""
-    check = next(iter(decisive(run.results)), "")  # Empty if the run ended with an error.
-    if check:
-        with suppress(UserError):
-            if recovered := _recover_findings(folder, run.results).get(check):
-                return run_signature(plan, {check: recovered})
-    if not may_replay(plan):
-        raise _UntrustedPlan
-    say(f"{folder}: replaying this run once to update its failure signature", err=True)
-    with suppress(WeaklinkError):
-        outcome = _replay(plan)
-        failed = next(iter(decisive(outcome.results)), "")
-        if outcome.exit == run.exit and RENAMED_CHECKERS.get(failed, failed) == check:
-            return outcome.failure
+def _examine_samples(
+    runs: Mapping[Path, _LegacyRun], may_replay: Callable[[Plan], bool]
+) -> dict[Path, str]:
+    """Return the current signatures of a few runs, with "" where there is no evidence for one.
+
+    Runs that need a replay are skipped if their plans are not trusted.
+    """
+    samples: dict[Path, str] = {}
+    for index, folder in enumerate(sorted(runs, key=lambda folder: folder.name, reverse=True)):
+        if len(samples) == MAX_SAMPLES:
+            break
+        try:
+            plan = read_plan(folder / PLAN, ["test_count=1"])
+        except UserError:
+            samples[folder] = ""
+            continue
+        run = runs[folder]
+        # Rechecking is slow, so older runs are considered only if they can be replayed.
+        if (index < MAX_SAMPLES or may_replay(plan)) and (
+            signature := _recorded_signature(folder, plan, run)
+        ):
+            samples[folder] = signature
+        elif may_replay(plan):
+            say(f"{folder}: replaying this run once to update its failure signature", err=True)
+            samples[folder] = ""
+            with suppress(WeaklinkError):
+                outcome = _reproduce(folder, plan, run, run.check)
+                if outcome and next(iter(decisive(outcome.results)), "") == run.check:
+                    samples[folder] = outcome.failure
+    return samples
+
+
+def _recorded_signature(folder: Path, plan: Plan, run: _LegacyRun) -> str:
+    """Return a run's current signature, or "" if it cannot be determined without a replay."""
+    if not run.check:
+        error = recorded_error(run.record(""))
+        return error_signature(plan, error) if error else ""
+    with suppress(UserError):
+        if recovered := _recover_findings(folder, plan, run.results).get(run.check):
+            return run_signature(plan, {run.check: recovered})
     return ""
 
 
-def _recover_findings(folder: Path, saved: Mapping[str, Judged]) -> dict[str, Judged]:
+def _recover_findings(folder: Path, plan: Plan, saved: Mapping[str, Judged]) -> dict[str, Judged]:
     """Return the saved results whose findings can be recovered without a replay."""
-    rechecked = recheck_run(folder).results
+    rechecked = recheck_run(folder, skip_custom=True).results
     recovered = {}
     for name, judged in saved.items():
         result = rechecked.get(name)
@@ -179,27 +211,51 @@ def _recover_findings(folder: Path, saved: Mapping[str, Judged]) -> dict[str, Ju
             recovered[name] = judged
         elif result and result.verdict == judged.verdict and result.findings:
             recovered[name] = replace(judged, findings=result.findings)
-        elif name == "node-crashes" and (crash := _CRASH_RECORD.match(judged.cause or "")):
-            status = int(crash["number"]) * (-1 if crash["how"] == "signal" else 1)
-            fields = ErrorFields(node=crash["node"], exit_status=status, log_tail=crash["log"])
-            error = ErrorInfo(ErrorCode.NODE_CRASHED, f"node {crash['node']} crashed", fields)
-            recovered[name] = replace(judged, findings=(error_finding(error),))
+        elif finding := recorded_finding(name, judged, plan):
+            recovered[name] = replace(judged, findings=(finding,))
     return recovered
 
 
-def _replay(plan: Plan) -> RunResult:
-    """Run a plan in a worker process, and save nothing."""
+def _reproduce(folder: Path, plan: Plan, run: _LegacyRun, check: str) -> RunResult | None:
+    """Replay a run. Return the result only if `check`, or the error, is the recorded failure."""
+    outcome, history = _replay(plan)
+    if check:
+        judged = outcome.results.get(check)
+        if not judged or judged.verdict != run.results[check].verdict or not judged.findings:
+            return None
+        finding = judged.findings[0]
+    elif outcome.error:
+        finding = error_finding(outcome.error)
+    else:
+        return None
+    # An error can interrupt the same history for any reason, so the history is no evidence for it.
+    recorded = comparable_events(_read_if_present(folder / HISTORY)) if check else []
+    same_history = bool(recorded) and recorded == comparable_events(history)
+    traceback = _read_if_present(folder / "weaklink.log").decode(errors="replace")
+    is_same = is_same_failure(finding, run.record(check), traceback, same_history=same_history)
+    return outcome if is_same else None
+
+
+def _replay(plan: Plan) -> tuple[RunResult, bytes]:
+    """Run a plan in a worker process, and return its result and history.jsonl. Keep no files."""
     with ScratchDirectory() as scratch:
-        options = RunOptions(results=scratch, retention=Retention.NONE)
-        ((_, _, outcome),) = carry_out(partial(attempt, options=options), [plan], 1, patience)
-    return outcome_of(outcome, plan, "")
+        options = RunOptions(results=scratch, retention=Retention.HISTORIES)
+        ((_, _, returned),) = carry_out(partial(attempt, options=options), [plan], 1, patience)
+        outcome = outcome_of(returned, plan, "")
+        return outcome, _read_if_present(outcome.folder / HISTORY) if outcome.folder else b""
+
+
+def _read_if_present(path: Path) -> bytes:
+    return contents(path) if path.is_file() else b""
 
 
 def _rewrite(
     results: Path, old: str, runs: Mapping[Path, _LegacyRun], samples: Mapping[Path, str]
 ) -> None:
     """Replace one old signature in all files. `samples` has the new signatures of some runs."""
-    signatures = [signature for signature, _ in Counter(samples.values()).most_common()]
+    signatures = [
+        signature for signature, _ in Counter(filter(None, samples.values())).most_common()
+    ]
     with exclusive_lock(results):
         if signatures:
             started = [run.started for run in runs.values()]
@@ -212,7 +268,7 @@ def _rewrite(
                     write_json(path, tally)
         # The runs come last, so that an interrupted conversion is repeated.
         for folder in runs:
-            signature = samples.get(folder, signatures[0] if signatures else old)
+            signature = samples.get(folder) or (signatures[0] if signatures else old)
             document = load_results(folder) | {"failure": signature}
             write_json(folder / RESULTS, {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **document})
 

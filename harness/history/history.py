@@ -17,7 +17,7 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.node_state import Dump, NodeId
 from weaklink.harness.history.op import (
@@ -276,25 +276,27 @@ def _wrong(
     ops: Sequence[Op], source: str, lines: Sequence[int] | None, i: int, j: int
 ) -> HistoryError:
     """Why op i cannot follow op j, the open one of its process (-1: none is open)."""
-    op, place = ops[i], _place(source, lines, i)
+    op, place = ops[i], _location(source, lines, i)
     if j < 0:
-        return HistoryError(
-            f"{place}: {op.type} of {op.f!r} by process {op.process}, which has no operation open"
+        return HistoryError.at(
+            place, f"{op.type} of {op.f!r} by process {op.process}, which has no operation open"
         )
-    call, its_place = ops[j], _place("", lines, j)
+    call, its_place = ops[j], f"line {_location(source, lines, j).line}"
     if op.type == INVOKE:
-        return HistoryError(
-            f"{place}: process {op.process} invokes {op.f!r} while its {call.f!r} of {its_place} "
-            "is open"
+        return HistoryError.at(
+            place,
+            f"process {op.process} invokes {op.f!r} while its {call.f!r} of {its_place} is open",
         )
     if call.f != op.f:
-        return HistoryError(
-            f"{place}: {op.type} of {op.f!r} by process {op.process}, whose open operation "
-            f"({its_place}) is {call.f!r}"
+        return HistoryError.at(
+            place,
+            f"{op.type} of {op.f!r} by process {op.process}, whose open operation "
+            f"({its_place}) is {call.f!r}",
         )
-    return HistoryError(
-        f"{place}: {op.f!r} of process {op.process} returns at {op.time}, before it is called at "
-        f"{call.time} ({its_place})"
+    return HistoryError.at(
+        place,
+        f"{op.f!r} of process {op.process} returns at {op.time}, before it is called at "
+        f"{call.time} ({its_place})",
     )
 
 
@@ -307,10 +309,11 @@ def _ask_one_at_a_time(history: History, source: str) -> None:
         op = ops[i]
         j = last.get(op.process, i)
         if op.time < ops[j].time:
-            raise HistoryError(
-                f"{_place(source, lines, i)}: process {op.process} invokes {op.f!r} at {op.time}, "
+            raise HistoryError.at(
+                _location(source, lines, i),
+                f"process {op.process} invokes {op.f!r} at {op.time}, "
                 f"while its {ops[j].f!r} is open, which returns at {ops[j].time} "
-                f"({_place('', lines, j)})"
+                f"(line {_location(source, lines, j).line})",
             )
         if history.partner[i] >= 0:
             last[op.process] = history.partner[i]
@@ -327,9 +330,8 @@ def _pair_fault(partner: list[int], open_: dict[Any, int], i: int, op: Op) -> No
         partner[j] = i
 
 
-def _place(source: str, lines: Sequence[int] | None, i: int) -> str:
-    line = lines[i] if lines is not None else i + 1
-    return f"{source}:{line}" if source else f"line {line}"
+def _location(source: str, lines: Sequence[int] | None, i: int) -> SourceLocation:
+    return SourceLocation(source, lines[i] if lines is not None else i + 1)
 
 
 def encode(op: Op) -> bytes:
@@ -396,11 +398,13 @@ def _decode_slowly(data: bytes, source: str) -> list[Op]:
             ops.append(_DECODER.decode(line))
         except UNREADABLE as error:
             is_cut = number == len(lines)
-            raise unreadable(error, line, f"{source}:{number}", is_cut=is_cut) from None
+            raise unreadable(error, line, SourceLocation(source, number), is_cut=is_cut) from None
     return ops
 
 
-def unreadable(error: Exception, line: bytes, place: str, *, is_cut: bool = False) -> HistoryError:
+def unreadable(
+    error: Exception, line: bytes, place: SourceLocation, *, is_cut: bool = False
+) -> HistoryError:
     """What is wrong with a line of JSON, of which decoding says `error`; `is_cut` if it is the last
     of its file, and was not ended."""
     what = "the last line is cut short" if is_cut else str(error)
@@ -410,7 +414,7 @@ def unreadable(error: Exception, line: bytes, place: str, *, is_cut: bool = Fals
         with suppress(*UNREADABLE):  # else it is no whole line
             fields = msgspec.json.decode(line)
             what = f"{error}{_misspelt(str(error), fields)}"
-    return HistoryError(f"{place}: {what}: {line[:80].decode(errors='replace')!r}")
+    return HistoryError.at(place, f"{what}: {line[:80].decode(errors='replace')!r}")
 
 
 def _misspelt(error: str, fields: Any) -> str:
@@ -429,13 +433,13 @@ def check_types(ops: list[Op], source: str, lines: Sequence[int] | None = None) 
         return ops
     for i, op in enumerate(ops):
         if op.type not in known:
-            raise HistoryError(
-                f"{_place(source, lines, i)}: type is {op.type!r}; it must be one of "
-                f"{', '.join(TYPES)}"
+            raise HistoryError.at(
+                _location(source, lines, i),
+                f"type is {op.type!r}; it must be one of {', '.join(TYPES)}",
             )
         if isinstance(op.process, str) and op.process not in (NEMESIS, WATCH):
-            raise HistoryError(
-                f"{_place(source, lines, i)}: process is {op.process!r}; it must be a number, "
-                f"{NEMESIS} or {WATCH}"
+            raise HistoryError.at(
+                _location(source, lines, i),
+                f"process is {op.process!r}; it must be a number, {NEMESIS} or {WATCH}",
             )
     return ops

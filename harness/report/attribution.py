@@ -86,6 +86,8 @@ def for_error(error: ErrorInfo) -> Blame:
         return Blame(HARNESS, "An earlier version saved this error without a code. Replay the run.")
     if error.code == ErrorCode.USER_CODE_ERROR:
         return Blame(SYSTEM, "Your own code raised an error. The traceback is in weaklink.log.")
+    if error.code == ErrorCode.INVALID_RETURN_VALUE:
+        return Blame(SYSTEM, "A method of your adapter returned a value of the wrong type.")
     if error.code == ErrorCode.INTERNAL_ERROR:
         return Blame(HARNESS, "Weaklink raised an error. Please report it, with weaklink.log.")
     return Blame(

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec import Struct, convert
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.base.error_codes import ErrorCode
@@ -14,6 +15,7 @@ from weaklink.harness.base.exit_codes import EXIT_BROKEN
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Result, Verdict
 from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.system import is_own
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import check_all, of_a_part
 from weaklink.harness.store.run_directory import StoredRun, load_run
@@ -29,11 +31,14 @@ class RecheckedRun(Struct, frozen=True):
     notes: tuple[str, ...] = ()
 
 
-def recheck_run(folder: Path, time_limit: Nanos | None = None) -> RecheckedRun:
+def recheck_run(
+    folder: Path, time_limit: Nanos | None = None, *, skip_custom: bool = False
+) -> RecheckedRun:
     """Check a saved history again, without running any code that its plan names.
 
     Results that only the driver can give, such as `invariants`, are copied from results.json. If
-    the plan's checkers cannot be built, there are no results, and a note gives the reason.
+    the plan's checkers cannot be built, there are no results, and a note gives the reason. With
+    `skip_custom`, the user's own `checkers` do not prevent the built-in ones from running.
 
     Raises:
         UserError: If `folder` is not a readable run directory.
@@ -42,8 +47,11 @@ def recheck_run(folder: Path, time_limit: Nanos | None = None) -> RecheckedRun:
 
     run = load_run(folder)
     ended = _early_end_notes(run)
+    plan = run.plan
+    if skip_custom:
+        plan = replace(plan, checkers=tuple(name for name in plan.checkers if not is_own(name)))
     try:
-        checkers = build.checkers_again(run.plan, run.history)
+        checkers = build.checkers_again(plan, run.history)
     except PlanError as error:
         gone = f"its checks cannot be made again: {error.issues[0]}"
         return RecheckedRun(run, {}, {}, (*ended, gone))

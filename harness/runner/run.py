@@ -16,7 +16,7 @@ from weaklink.harness.analysis.state_coverage import situations
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, UserError
+from weaklink.harness.base.errors import ErrorInfo, UserError, exception_type
 from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.notes import NoteCode, RunNote
@@ -299,10 +299,9 @@ def check_all(
                 "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
             )
         except Exception as error:  # a broken checker must not hide the run
-            exception = type(error).__name__
-            message = f"the checker broke: {exception}: {error}"
+            message = f"the checker broke: {type(error).__name__}: {error}"
             results[name] = Result.unknown(
-                Code.CHECKER_CRASHED.finding(message, exception=exception)
+                Code.CHECKER_CRASHED.finding(message, exception=exception_type(error))
             )
     return results
 

@@ -9,7 +9,7 @@ from pathlib import PurePath
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.errors import ErrorInfo, is_internal_name
 from weaklink.harness.contracts.findings import Finding, Scalar
 from weaklink.harness.store.signature import normalize_message
 
@@ -38,9 +38,11 @@ def _identity(error: ErrorInfo) -> dict[str, Scalar]:
         "ended_by": "signal" if (fields.get("exit_status") or 0) < 0 else "",
         "output": normalize_message(fields.get("output", "")),
     }
-    if identity["function"].startswith("weaklink."):  # The exception's message may be reworded.
-        del identity["output"]
-    if fatal := _FATAL_ERROR.search(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:]):
+    # Weaklink's own functions may be renamed, and their messages reworded.
+    if error.code == ErrorCode.INTERNAL_ERROR or is_internal_name(identity["function"]):
+        del identity["function"], identity["output"]
+    fatal = _FATAL_ERROR.search(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:])
+    if fatal and not is_internal_name(fatal[2] or ""):
         identity["output"] = normalize_message(fatal[1] or fatal[2])
     if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.
         identity["output"] = normalize_message(error.message)

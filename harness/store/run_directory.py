@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, show
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError
+from weaklink.harness.base.errors import ErrorInfo, HistoryError, SourceLocation, UserError
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, LOG
 from weaklink.harness.base.notes import RunNote
 from weaklink.harness.history.history import History, dump_jsonl, encode, load_jsonl, unreadable
@@ -344,8 +344,8 @@ def load_log(path: Path) -> list[Any]:
         try:
             msgspec.json.decode(line)
         except UNREADABLE as error:
-            raise unreadable(error, line, f"{path}:{number}") from None
-    raise HistoryError(f"{path}: not lines of JSON")
+            raise unreadable(error, line, SourceLocation(str(path), number)) from None
+    raise HistoryError(f"{path}: not lines of JSON", path=str(path))
 
 
 def remove(folder: RunFolder) -> None:

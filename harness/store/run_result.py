@@ -121,8 +121,12 @@ def _findings(result: Result) -> tuple[Finding, ...]:
     """Return a result's findings, or derive one if a user-defined checker gave only a message."""
     if result.findings or result.verdict == Verdict.VALID:
         return result.findings
-    message = str(result.cause or result.headline)
-    return (Code.CUSTOM.finding(message, message=normalize_summary(message) or None),)
+    return (custom_finding(str(result.cause or result.headline)),)
+
+
+def custom_finding(message: str) -> Finding:
+    """Return the finding for a message from a user-defined checker."""
+    return Code.CUSTOM.finding(message, message=normalize_summary(message) or None)
 
 
 def failure_signatures(results: Mapping[str, Judged]) -> tuple[Signature, ...]:

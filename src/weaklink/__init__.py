@@ -172,9 +172,18 @@ _HOMES = {
 }
 _HOME = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME)
+_RENAMED = {
+    "Database": "ExternalSystem",
+    "Launch": "LaunchSpec",
+    "Library": "ClientLibrary",
+    "Needed": "HostRequirement",
+}
 
 
 def __getattr__(name: str) -> Any:
+    if name in _RENAMED:  # `from ... import` would discard the message of an AttributeError.
+        hint = "see 'Upgrade an older adapter' in docs/how-to/adapter.md"
+        raise ImportError(f"weaklink.{name} is now weaklink.{_RENAMED[name]}; {hint}")
     if name not in _HOME:
         raise AttributeError(f"module 'weaklink' has no attribute {name!r}")
     value = getattr(import_module(f"weaklink.{_HOME[name]}"), name)

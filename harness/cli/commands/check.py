@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError
+from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, exception_type
 from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
@@ -445,7 +445,7 @@ def _judge(file: str, history: History, how: Terms) -> tuple[Result, str]:
             why = _model_error(error, how.model)
             if why is None:
                 raise
-            message, exception = f"the model broke: {why}", type(error).__name__
+            message, exception = f"the model broke: {why}", exception_type(error)
             return Result.unknown(Code.MODEL_CRASHED.finding(message, exception=exception)), ""
     if result.verdict == Verdict.VALID and not _has_ok(history):
         message = "too little observed: no operation was ok"

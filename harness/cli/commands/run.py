@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, typed
@@ -22,7 +21,7 @@ from weaklink.harness.cli.progress import counted, progress
 from weaklink.harness.cli.terminal import say, say_json
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import everyone
-from weaklink.harness.history.op import NEMESIS, code_of
+from weaklink.harness.history.comparison import comparable_events
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
@@ -207,9 +206,7 @@ def _compare(folder: Path, outcome: RunResult) -> int:
         lines = recorded.count(b"\n")
         say(f"the same history, byte for byte ({lines:,} lines)")
         return EXIT_OK
-    old_events, new_events = (
-        [_without_descriptions(line) for line in text.splitlines()] for text in (recorded, again)
-    )
+    old_events, new_events = comparable_events(recorded), comparable_events(again)
     if old_events == new_events:
         say(f"the same history ({len(old_events):,} lines), except for how events are described")
         return EXIT_OK
@@ -219,21 +216,6 @@ def _compare(folder: Path, outcome: RunResult) -> int:
         f"({old}, {outcome.folder / HISTORY}). Is this the code that recorded it?"
     )
     return EXIT_WRONG
-
-
-def _without_descriptions(line: bytes) -> bytes:
-    """Remove from a history line the text that another release may word differently."""
-    try:
-        event = msgspec.json.decode(line, type=dict[str, Any])
-    except msgspec.MsgspecError:
-        return line
-    if "error" in event:
-        event["error"] = code_of(event["error"])
-    if event.get("process") == NEMESIS and isinstance(value := event.get("value"), dict):
-        # An invocation repeats the plan's spelling. Its completion says what happened.
-        facts = ("fault", "state", "targets") if "state" in value else ("package",)
-        event["value"] = {name: value.get(name) for name in facts}
-    return msgspec.json.encode(event)
 
 
 def _first_difference(a: Sequence[bytes], b: Sequence[bytes]) -> int:

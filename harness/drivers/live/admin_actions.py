@@ -4,7 +4,6 @@ back from it."""
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
@@ -25,6 +24,7 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.nemesis import Load, Run, Save
 from weaklink.harness.contracts.system import everyone
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.history.node_state import NodeId
@@ -41,9 +41,14 @@ class Operator:
     """The operator of one run. `laid` says where nodes are."""
 
     def __init__(
-        self, setup: Setup, database: ExternalSystem, laid: Callable[[Member], Laid]
+        self,
+        setup: Setup,
+        database: ExternalSystem,
+        laid: Callable[[Member], Laid],
+        adapter_failures: AdapterFailures,
     ) -> None:
         self._setup, self._database, self._laid = setup, database, laid
+        self._adapter_failures = adapter_failures
         self._changed: dict[NodeId, ExternalSystem] = {}
         self._backup = b""
         self._running: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}  # by tag
@@ -82,7 +87,7 @@ class Operator:
         service = self._database.service_of(name)
         is_running = member.running is not None and not member.paused
         if name in self._changed and is_running and isinstance(service, SupportsVersion):
-            with contextlib.suppress(Exception):
+            with self._adapter_failures.catch("version", name):
                 async with asyncio.timeout(ASK_LIMIT):
                     version = await service.version(self._laid(member)[0])
         return {when: version} if version else {}
@@ -144,7 +149,7 @@ class Operator:
         """Run a command on a node's host. Raises InfrastructureError where it fails."""
         me, places, folder = self._laid(member)
         own = {name: places[name] for name in everyone(part)}
-        command = make(me, own, folder, file)
+        command = check_return_type(make(me, own, folder, file), part, make.__name__, list, tuple)
         ran = await member.host.run(command, limit=part.node_settings.startup_timeout_s)
         if ran.code:
             raise InfrastructureError(

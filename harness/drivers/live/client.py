@@ -38,6 +38,7 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
+from weaklink.harness.drivers.live.adapter_calls import check_return_type
 from weaklink.harness.drivers.live.clocks import Clock, Timers
 from weaklink.harness.drivers.live.network.connections import Codec, Dial, Place
 from weaklink.harness.drivers.live.stdio_cluster import Line, StdioCluster
@@ -350,9 +351,10 @@ class Gateway:
 
     async def _invoke(self, client: ExternalClient, op: Op) -> Op:
         try:
-            return await client.invoke(op)
+            completion = await client.invoke(op)
         except Exception as error:  # an answer that the client did not expect
             return outcome_of(op, error, self._database.client_settings.read_operations)
+        return check_return_type(completion, client, "invoke", Op)
 
     def _ended(self, session: _Session, key: tuple[NodeId, int], task: asyncio.Task[None]) -> None:
         """A bug of ours ends the run: an operation must have an outcome."""

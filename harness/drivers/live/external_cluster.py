@@ -21,12 +21,11 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.base.notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
-    error_text,
     fetch_state,
 )
 from weaklink.harness.contracts.nemesis import (
@@ -44,6 +43,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.state_machine import dump_of
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, Cluster
 from weaklink.harness.drivers.live.disks.backends import SIMULATED, ProgramDisks
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
@@ -90,8 +90,15 @@ class ExternalCluster(Cluster):
         self._disks = ProgramDisks(
             setup.nemesis, SIMULATED if hosts.controls_disks else options.disk_backend
         )
+        self._adapter_failures = AdapterFailures()
         self._launcher = ExternalLauncher(
-            setup, database, self.network, self._disks, self._clocks, self.ills
+            setup,
+            database,
+            self.network,
+            self._disks,
+            self._clocks,
+            self.ills,
+            self._adapter_failures,
         )
         # During the first start, nodes of later stages are down, but no node waits for them.
         self._probe = ReadinessProbe(
@@ -123,6 +130,7 @@ class ExternalCluster(Cluster):
                     network,
                     self.roles,
                     self.hosts.capabilities.role_poll_interval_s,
+                    self._adapter_failures,
                 )
             )
 
@@ -252,12 +260,15 @@ class ExternalCluster(Cluster):
 
     async def dump(self, node: NodeId, limit: float = RESPONSE_TIMEOUT_S) -> Dump | None:
         try:
-            async with asyncio.timeout(limit):
-                state = await fetch_state(self.database, self.network.addresses[node])
-            return None if state is None else dump_of([], state)
+            return await self._fetch_dump(node, limit)
         except Exception as error:
-            event = f"did not say what it holds ({error_text(error)})"
+            event = f"did not say what it holds ({describe_exception(error).message})"
             raise await self._nodes[node].error(ErrorCode.DUMP_FAILED, event) from error
+
+    async def _fetch_dump(self, node: NodeId, limit: float) -> Dump | None:
+        async with asyncio.timeout(limit):
+            state = await fetch_state(self.database, self.network.addresses[node])
+        return None if state is None else dump_of([], state)
 
     async def final_dump(self, node: NodeId) -> Dump | None:
         """Return a node's final state, with retries because it may still be recovering.
@@ -266,8 +277,8 @@ class ExternalCluster(Cluster):
         """
         deadline = time.monotonic() + FINAL_DUMP_TIMEOUT_S
         while time.monotonic() < deadline and self._nodes[node].running is not None:
-            with contextlib.suppress(InfrastructureError):
-                return await self.dump(node)
+            with self._adapter_failures.catch("dump", node):
+                return await self._fetch_dump(node, RESPONSE_TIMEOUT_S)
             await asyncio.sleep(FINAL_DUMP_RETRY_DELAY_S)
         return None
 
@@ -277,10 +288,15 @@ class ExternalCluster(Cluster):
         return {**await super().figures(), **backend}
 
     async def notes(self) -> Sequence[RunNote]:
-        """Return notes on missing namespaces, restarted nodes and unreachable services."""
+        """Return notes on the adapter, namespaces, restarted nodes and unreachable services."""
+        failures = self._adapter_failures.notes()
         if isinstance(self.hosts, LocalHosts) and self.hosts.why:
             message = f"nodes have no networks of their own: {self.hosts.why}. {RELAY_WARNING}"
-            return (RunNote(NoteCode.NO_NETWORK_ISOLATION, message),)
+            return (*failures, RunNote(NoteCode.NO_NETWORK_ISOLATION, message))
         restarts = self._restarter.notes()
         hints = await self.network.unreachable_service_hints(*distinct(self.hosts), self.hosts.own)
-        return (*restarts, *(RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints))
+        return (
+            *failures,
+            *restarts,
+            *(RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints),
+        )

@@ -19,6 +19,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import CLIENTS, FULL
 from weaklink.harness.drivers.live import host_files, node_faults
+from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.admin_actions import Laid, Operator
 from weaklink.harness.drivers.live.disks.backends import ProgramDisks
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -48,13 +49,14 @@ class ExternalLauncher:
         disks: ProgramDisks,
         clocks: ProgramClocks,
         active_faults: Ills,
+        adapter_failures: AdapterFailures,
     ) -> None:
         self._database = database
         self._network = network
         self._disks = disks
         self._clocks = clocks
         self._active_faults = active_faults
-        self.operator = Operator(setup, database, self._layout)
+        self.operator = Operator(setup, database, self._layout, adapter_failures)
 
     async def reset(self, member: Member) -> None:
         for name in DISK_DIRECTORIES:
@@ -64,6 +66,7 @@ class ExternalLauncher:
     async def launch(self, member: Member) -> Running:
         service = self._database.service_of(member.name)
         spec = self.operator.database(member.name).launch(*self._layout(member))
+        check_return_type(spec, service, "launch", LaunchSpec)
         programs = [
             need.name for need in service.node_settings.requirements if "/" not in need.name
         ]
@@ -81,6 +84,7 @@ class ExternalLauncher:
         ports = dict(zip(names, free(address, len(names)), strict=True))
         place = self._network.advertised(NodeAddress(job.name, address, ports))
         spec = self._database.launch(place, self._network.advertised_to(CLIENTS), job.folder)
+        check_return_type(spec, self._database.service_of(job.name), "launch", LaunchSpec)
         return await self._execute(job, spec)
 
     async def ran_out_of_space(self, member: Member, exit_code: int) -> bool:

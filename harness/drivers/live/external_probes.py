@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     NodeAddress,
@@ -20,6 +20,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.ports import elsewhere
@@ -134,6 +135,7 @@ async def poll_role(
     network: ExternalNetwork,
     roles: Roles,
     interval_s: float,
+    adapter_failures: AdapterFailures,
 ) -> None:
     """Keep a node's entry in `roles` current, and route the ports that it opens. Never returns.
 
@@ -141,14 +143,17 @@ async def poll_role(
     from before and after an election. A term's leader is therefore recorded in the history only
     after two identical responses in a row.
     """
-    has_terms = database.service_of(member.name).capabilities.has_terms
+    service = database.service_of(member.name)
+    has_terms = service.capabilities.has_terms
     role: Role | None = None
     while True:
         previous, role, is_sure = role, None, True
         if member.runs():
-            with contextlib.suppress(Exception):
+            with adapter_failures.catch("role", member.name):
                 async with asyncio.timeout(PROBE_TIMEOUT_S):
-                    role = await fetch_role(database, network.addresses[member.name])
+                    reported = await fetch_role(database, network.addresses[member.name])
+                if reported is not None:
+                    role = check_return_type(reported, service, "role", Role)
         if not member.paused:  # Its previous role is stale, whatever the epoch.
             roles.clear(member.name)
         if role is not None:
@@ -169,8 +174,7 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
     except InfrastructureError as error:
         return str(error)
     except Exception as error:
-        first_line = str(error).splitlines()[:1]
-        return ": ".join([type(error).__name__, *first_line])
+        return describe_exception(error).message
 
 
 async def _accepts_connections(place: NodeAddress) -> bool:

@@ -10,7 +10,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated, exception_type
 from weaklink.harness.base.rng import stream
 from weaklink.harness.contracts.driver import (
     Command,
@@ -299,5 +299,7 @@ def _describe_crash(node: NodeId, error: BaseException) -> ErrorInfo:
     function = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
     output = "".join(str(error).splitlines()[:1])
     message = f"{node} ended by itself with {name} in {function}, line {line}"
-    fields = ErrorFields(node=node, exception=name, function=function, output=output)
+    fields = ErrorFields(
+        node=node, exception=exception_type(error), function=function, output=output
+    )
     return ErrorInfo(ErrorCode.NODE_CRASHED, f"{message}: {output}" if output else message, fields)

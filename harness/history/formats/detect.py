@@ -22,7 +22,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import HistoryError, UserError, nearest, shortened
+from weaklink.harness.base.errors import HistoryError, SourceLocation, UserError, nearest, shortened
 from weaklink.harness.history.formats.column_mapping import Names
 from weaklink.harness.history.formats.edn import Keyword, Reader, loads
 from weaklink.harness.history.formats.otel import BEGINNING, read_spans
@@ -215,7 +215,7 @@ def _load_json(path: Path, data: bytes, split_key: bool) -> History:
     else:
         last = -1 if is_array else data.count(b"\n") + 1
         rows = [
-            (number, _loose(text, f"{source}:{number}", is_cut=number == last))
+            (number, _loose(text, SourceLocation(source, number), is_cut=number == last))
             for number, text in _texts(data, source)
         ]
         history = _history(rows, source, split_key)
@@ -241,7 +241,7 @@ def _texts(data: bytes, source: str) -> list[tuple[int, bytes]]:
     try:
         members = [bytes(member) for member in _MEMBERS.decode(data)]
     except RecursionError as error:
-        raise unreadable(error, data, f"{source}:1") from None
+        raise unreadable(error, data, SourceLocation(source, 1)) from None
     except UNREADABLE as error:
         raise _broken(error, data, source) from None
     texts = []
@@ -263,7 +263,7 @@ def _broken(error: Exception, data: bytes, source: str) -> HistoryError:
     return HistoryError(f"{source}:{line}: {what}", path=source, line=line)
 
 
-def _loose(text: bytes, place: str, *, is_cut: bool) -> dict[str, Any]:
+def _loose(text: bytes, place: SourceLocation, *, is_cut: bool) -> dict[str, Any]:
     """The fields of an op that are known here; raises HistoryError."""
     try:
         fields = asdict(_LOOSE.decode(text))
@@ -298,7 +298,7 @@ def _whole_lines(history: History, source: str, split_key: bool) -> History:
     ]
     if split_key:
         ops = [
-            split(op, f"{source}:{number}") if op.key is UNSET and op.is_client else op
+            split(op, SourceLocation(source, number)) if op.key is UNSET and op.is_client else op
             for number, op in zip(lines, ops, strict=True)
         ]
     return History(ops, source=source, lines=history.lines, timed=times is not None)
@@ -327,7 +327,7 @@ def _history(rows: list[Row], source: str, split_key: bool, *, keyed: bool = Fal
     times = _times([row.get("time") for _, row in rows], processes, lines, source)
     ops = []
     for i, (number, row) in enumerate(rows):
-        place = f"{source}:{number}"
+        place = SourceLocation(source, number)
         op = op_of(row, i, i if times is None else times[i], place)
         ops.append(meant(op, row, place, keyed=keyed, split_key=split_key))
     history = _of_ops(ops, source, lines, timed=times is not None)
@@ -362,7 +362,7 @@ def _times(
         if len(without) == len(clients) and are_missing:
             return None
         if without:
-            raise _no_time(times[without[0]], f"{source}:{lines[without[0]]}")
+            raise _no_time(times[without[0]], SourceLocation(source, lines[without[0]]))
         last = times[clients[0]]
         times = [
             last := time if is_known else last for time, is_known in zip(times, known, strict=True)
@@ -370,10 +370,10 @@ def _times(
     return None if len(times) > 2 and times.count(times[0]) == len(times) else times
 
 
-def _no_time(time: Any, place: str) -> HistoryError:
+def _no_time(time: Any, place: SourceLocation) -> HistoryError:
     if time is None:
-        return HistoryError(f"{place}: no time in this operation, though others have one")
-    return HistoryError(f"{place}: time is {time!r}; it must be a whole number from 0")
+        return HistoryError.at(place, "no time in this operation, though others have one")
+    return HistoryError.at(place, f"time is {time!r}; it must be a whole number from 0")
 
 
 def _ask_for_values(history: History, rows: Iterable[Row], source: str) -> None:
@@ -457,7 +457,7 @@ def read_log(text: str, source: str, split_key: bool) -> History:
             value = list(op.value) if type(op.value) is list else op.value
             ops.append(Op(i, i, int(process), op.type, op.f, value, op.error, op.key))
         else:
-            row, place = _fields(match.groups(), source, number), f"{source}:{number}"
+            row, place = _fields(match.groups(), source, number), SourceLocation(source, number)
             ops.append(meant(op_of(row, i, i, place), row, place, split_key=split_key))
         lines.append(number)
     if not lines:
@@ -479,7 +479,7 @@ def _messages(text: str, source: str) -> Iterator[str]:
         try:
             logged = msgspec.json.decode(line, type=_Logged) if line.strip() else _Logged("")
         except UNREADABLE as error:
-            place = f"{source}:{number}"
+            place = SourceLocation(source, number)
             raise unreadable(error, line.encode(), place, is_cut=number == len(lines)) from None
         is_op = logged.logger_name in ("jepsen.util", "jepsen.print") and _BARE.match(
             logged.message
@@ -510,7 +510,8 @@ def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
     which every op should have its own of."""
     try:
         row = _fields(("0", type_, f, rest), "", 0)
-        op = meant(op_of(row, 0, 0, ""), row, "", split_key=split_key)
+        nowhere = SourceLocation("")
+        op = meant(op_of(row, 0, 0, nowhere), row, nowhere, split_key=split_key)
     except HistoryError:
         return None
     is_flat = type(op.value) is not list or {type(v) for v in op.value} <= {int, str, type(None)}
@@ -613,16 +614,18 @@ def _is_txn(value: Any) -> bool:
     return is_list and all(isinstance(part, list) and len(part) == 3 for part in value)
 
 
-def op_of(fields: dict[str, Any], index: int, time: int, place: str) -> Op:
+def op_of(fields: dict[str, Any], index: int, time: int, place: SourceLocation) -> Op:
     """The op with these fields, unchanged. Raises HistoryError where they are no op."""
     missing = [name for name in ("process", "type", "f") if fields.get(name) is None]
     if missing:
-        raise HistoryError(f"{place}: no :{missing[0]} in this operation")
+        raise HistoryError.at(place, f"no :{missing[0]} in this operation")
     process, type_, f = fields["process"], fields["type"], fields["f"]
     if not isinstance(process, (int, str)) or isinstance(process, bool):
-        raise HistoryError(f"{place}: process is {process!r}; it must be a number or nemesis")
+        raise HistoryError.at(place, f"process is {process!r}; it must be a number or nemesis")
     if not isinstance(type_, str) or type_ not in TYPES:
-        raise HistoryError(f"{place}: type is {str(type_)!r}; it must be one of {', '.join(TYPES)}")
+        raise HistoryError.at(
+            place, f"type is {str(type_)!r}; it must be one of {', '.join(TYPES)}"
+        )
     names = "key", "node", "session", "seq", "position", "observed", "error"
     try:
         extra = {
@@ -630,13 +633,18 @@ def op_of(fields: dict[str, Any], index: int, time: int, place: str) -> Op:
         }
         value = _plain(fields.get("value"))
     except RecursionError:
-        raise HistoryError(f"{place}: nested too deeply") from None
+        raise HistoryError.at(place, "nested too deeply") from None
     process = str(process) if isinstance(process, str) else process
     return Op(index, time, process, str(type_), str(f), value, **extra)
 
 
 def meant(
-    op: Op, fields: dict[str, Any], place: str, *, keyed: bool = False, split_key: bool = False
+    op: Op,
+    fields: dict[str, Any],
+    place: SourceLocation,
+    *,
+    keyed: bool = False,
+    split_key: bool = False,
 ) -> Op:
     """The op as our histories have it, from a row that others recorded; with `keyed`, values also
     hold their keys."""
@@ -651,11 +659,11 @@ def meant(
     return op
 
 
-def split(op: Op, place: str) -> Op:
+def split(op: Op, place: SourceLocation) -> Op:
     """The op of value `[key value]` with its key apart; raises HistoryError for another value."""
     if not isinstance(op.value, list) or len(op.value) != 2:
         shown = shortened(repr(op.value), 80)
-        raise HistoryError(f"{place}: the value should be [key value]: {shown}")
+        raise HistoryError.at(place, f"the value should be [key value]: {shown}")
     key, value = op.value
     return replace(op, key=key, value=value)
 

@@ -186,9 +186,10 @@ class _Reader:
         for i in order if rises and falls and "start" in self.column else ():
             other = seen.setdefault((processes[i], *times[i]), i)
             if other != i and times[i][0] == times[i][1]:
-                raise HistoryError(
-                    f"{records[i].place}: was this before or after line {records[other].line}? "
-                    "Sort the rows by time, or leave out the process with --columns process="
+                raise self._record_error(
+                    records[i],
+                    f"was this before or after line {records[other].line}? "
+                    "Sort the rows by time, or leave out the process with --columns process=",
                 )
         return order
 
@@ -247,9 +248,10 @@ class _Reader:
         named = [(str(self._cell(span, "f")), span) for span in spans if self._has(span, "f")]
         for span in spans:
             if not self._has(span, "f") and (self._has(span, "value") or self._has(span, "output")):
-                raise HistoryError(
-                    f"{span.place}: it has a value, but no {self.column['f']}. If it is no "
-                    f"operation, say --columns skip.span.name={span.cells['span.name']}"
+                raise self._record_error(
+                    span,
+                    f"it has a value, but no {self.column['f']}. If it is no "
+                    f"operation, say --columns skip.span.name={span.cells['span.name']}",
                 )
         fields = "key", "value", "output"
         ours = {name for name, span in named if any(self._has(span, each) for each in fields)}
@@ -286,13 +288,14 @@ class _Reader:
             type_ = self._type(record) if end is not None else INFO
             type_ = INFO if type_ == INVOKE else type_
             if end is not None and end < start:
-                raise HistoryError(f"{record.place}: it ends before it starts")
+                raise self._record_error(record, "it ends before it starts")
             line, before = last.get(process, (0, {"time": start}))
             if before["time"] > start and before["type"] != INFO:
-                raise HistoryError(
-                    f"{record.place}: {self.column['process']} {self._cell(record, 'process')} is "
+                raise self._record_error(
+                    record,
+                    f"{self.column['process']} {self._cell(record, 'process')} is "
                     f"still busy with line {line}. If it does several things at once, leave it "
-                    "unnamed with --columns process="
+                    "unnamed with --columns process=",
                 )
             before["time"] = min(before["time"], start)
             call = self._call(record) | {"process": process, "time": start}
@@ -312,9 +315,10 @@ class _Reader:
                 row = self._answer(record, calls.pop(process), type_)
                 row |= self._where(record)
             else:
-                raise HistoryError(
-                    f"{record.place}: an answer without a call. If each row is a whole operation, "
-                    f"say --columns start=NAME,end=NAME. The columns: {', '.join(self.all)}"
+                raise self._record_error(
+                    record,
+                    f"an answer without a call. If each row is a whole operation, "
+                    f"say --columns start=NAME,end=NAME. The columns: {', '.join(self.all)}",
                 )
             rows.append((record.line, row | {"process": process, "time": time}))
         return rows
@@ -322,14 +326,14 @@ class _Reader:
     def _call(self, record: Record) -> dict[str, Any]:
         f, value = self._f(record), self._value(record, "value")
         if not f:
-            raise HistoryError(f"{record.place}: {self.column['f']} is empty")
+            raise self._record_error(record, f"{self.column['f']} is empty")
         if f in _READS:
             value = None
         elif f == "cas" and "old" in self.column:
             value = [self._value(record, "old"), value]
         call = {"type": INVOKE, "f": f, "value": value, **self._where(record)}
         if "key" not in call and "key" in self.column and f != "txn" and self._has_keys():
-            raise HistoryError(f"{record.place}: no {self.column['key']}, though others have one")
+            raise self._record_error(record, f"no {self.column['key']}, though others have one")
         return call
 
     def _where(self, record: Record) -> dict[str, Any]:
@@ -372,7 +376,7 @@ class _Reader:
             return output
         if output not in (None, value):
             both = f"{self.column['value']} or {self.column['output']}"
-            raise HistoryError(f"{record.place}: did this read return {both}? Say {_OUTPUT}")
+            raise self._record_error(record, f"did this read return {both}? Say {_OUTPUT}")
         return value
 
     # What cells mean.
@@ -403,10 +407,11 @@ class _Reader:
                 word = "error"
         type_ = self._meaning(word) if word != "" else INFO
         if not type_:
-            raise HistoryError(
-                f"{record.place}: what does {self.column.get('type', 'status')} {word!r} mean? Say "
+            raise self._record_error(
+                record,
+                f"what does {self.column.get('type', 'status')} {word!r} mean? Say "
                 f"--columns type.ok={word} if it took effect, type.fail={word} if it certainly did "
-                f"not, or type.info={word}"
+                f"not, or type.info={word}",
             )
         return type_
 
@@ -418,7 +423,10 @@ class _Reader:
         try:
             return value_of(cell)
         except RecursionError:
-            raise HistoryError(f"{record.place}: nested too deeply") from None
+            raise self._record_error(record, "nested too deeply") from None
+
+    def _record_error(self, record: Record, message: str) -> HistoryError:
+        return HistoryError(f"{record.place}: {message}", path=self.table.source, line=record.line)
 
     def _processes(self, records: Sequence[Record]) -> list[int]:
         if "process" not in self.column:
@@ -426,7 +434,7 @@ class _Reader:
             return list(range(len(records)))
         for record in records:
             if not self._has(record, "process"):
-                raise HistoryError(f"{record.place}: {self.column['process']} is empty")
+                raise self._record_error(record, f"{self.column['process']} is empty")
         names = [str(self._cell(record, "process")) for record in records]
         if all(re.fullmatch(r"0|[1-9][0-9]{0,17}", name) for name in names):
             return list(map(int, names))
@@ -448,9 +456,10 @@ class _Reader:
         for record, row in zip(records, times, strict=True):
             row[:] = [None if time is None else time - zero for time in row]
             if max(filter(None, row), default=0) >= 2**62:
-                raise HistoryError(
-                    f"{record.place}: this time is centuries after the first one. If the unit is "
-                    "wrong, give it with --columns unit=ns"
+                raise self._record_error(
+                    record,
+                    "this time is centuries after the first one. If the unit is "
+                    "wrong, give it with --columns unit=ns",
                 )
         return times
 
@@ -476,7 +485,7 @@ class _Reader:
             return nanoseconds(str(cell), unit)
         except (ValueError, OverflowError):
             what = f"{self.column[field]} is {cell!r}: expected a number or an ISO 8601 time"
-            raise HistoryError(f"{record.place}: {what}") from None
+            raise self._record_error(record, f"{what}") from None
 
 
 def value_of(cell: Any) -> Any:

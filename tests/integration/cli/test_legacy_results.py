@@ -12,10 +12,13 @@ from msgspec.structs import replace
 
 from tests.support.paths import DATA
 from weaklink.harness import report
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli import legacy_results
 from weaklink.harness.cli.execution import attempt
+from weaklink.harness.cli.legacy_records import is_same_failure
 from weaklink.harness.cli.legacy_results import convert_signatures, results_with_findings
 from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.findings import Finding, Scalar
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -165,3 +168,97 @@ def test_replay_of_an_old_run_gives_the_same_history() -> None:
 def test_shrinker_gets_the_findings_of_an_old_run(name: str, code: str) -> None:
     results = results_with_findings(saved_run(name), saved_plan(name))
     assert failure_signatures(results)[0].code == code
+
+
+def edit_results(name: str, **changes: object) -> None:
+    path = saved_run(name) / "results.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | changes))
+
+
+def converted_signature(name: str) -> str:
+    return str(json.loads((saved_run(name) / "results.json").read_text())["failure"])
+
+
+def test_replay_with_another_history_is_no_evidence() -> None:
+    history = saved_run("layouts") / "history.jsonl"
+    history.write_text("".join(history.read_text().splitlines(keepends=True)[:-1]))
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
+    assert converted_signature("layouts") == OLD_INVARIANT
+    with pytest.raises(UserError):
+        results_with_findings(saved_run("layouts"), saved_plan("layouts"))
+
+
+@pytest.mark.live
+def test_replay_with_another_error_is_no_evidence() -> None:
+    edit_results("nostart", notes=["port 7000 is taken"])
+    convert_signatures(RESULTS, lambda plan: plan.name == "nostart")
+    assert converted_signature("nostart") == OLD_ERROR
+
+
+@pytest.mark.parametrize(
+    ("log", "identity"), [("bad config", ""), ("KeyError: 5", '(output="KeyError")')]
+)
+def test_start_failure_is_converted_from_its_record(log: str, identity: str) -> None:
+    note = f"node n1 ended before it was ready; last lines of x: \n  {log} (all of it: y)"
+    edit_results("nostart", notes=[note])
+    convert_signatures(RESULTS, lambda plan: False)
+    assert converted_signature("nostart").endswith(f": error: node-start-failed{identity}")
+
+
+@pytest.mark.parametrize(
+    ("check", "cause", "expected"),
+    [
+        ("Own", "82 orders lack a receipt", 'custom(message="# orders lack a receipt")'),
+        (
+            "invariants",
+            "n1 lost entry 3; the run was stopped there, at 1.000 s",
+            'invariant-violated(output="node lost entry #")',
+        ),
+        (
+            "invariants",
+            "n1 ended by itself with KeyError in own.f, line 4; the run was stopped there, at 1 s",
+            'node-crashed(exception="KeyError", function="own.f")',
+        ),
+    ],
+)
+def test_text_from_user_code_is_converted_from_its_record(
+    check: str, cause: str, expected: str
+) -> None:
+    plan = saved_plan("early")
+    plan = replace(plan, system=replace(plan.system, name="own:Store"), checkers=("own:Own",))
+    (saved_run("early") / "plan.yaml").write_text(dump_plan(plan))
+    result = {"verdict": "invalid", "expected": "valid", "cause": cause}
+    edit_results("early", results={check: result})
+    convert_signatures(RESULTS, lambda plan: False)
+    assert converted_signature("early").endswith(f": {check}: {expected}")
+
+
+def test_one_trusted_run_converts_all_runs_with_its_signature() -> None:
+    original = saved_run("layouts")
+    for day in range(legacy_results.MAX_SAMPLES):
+        shrunk = shutil.copytree(original, original.with_name(f"2027010{day + 1}T000000.000+0000"))
+        (shrunk / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
+    (signature,) = {run.failure for run in morning(RESULTS).runs if run.plan == "layouts"}
+    assert signature.endswith("craq-layout-conflict")
+
+
+@pytest.mark.parametrize(
+    ("identity", "same_history", "expected"),
+    [
+        ({}, False, False),
+        ({}, True, True),
+        ({"exception": "KeyError"}, False, False),
+        ({"exception": "KeyError", "output": "no order #"}, False, True),
+        ({"exception": "KeyError", "output": "no user #"}, True, False),
+        ({"exception": "OSError", "output": "no order #"}, True, False),
+        ({"function": "own.Store.launch"}, False, True),
+        ({"function": "own.Store.url", "output": "no order #"}, False, False),
+    ],
+)
+def test_replay_must_agree_with_the_record(
+    identity: dict[str, Scalar], same_history: bool, expected: bool
+) -> None:
+    finding = Finding("user-code-error", "any wording", identity)
+    record, traceback = "KeyError: no order 7", 'File "own.py", line 3, in launch\n'
+    assert is_same_failure(finding, record, traceback, same_history=same_history) == expected

@@ -34,7 +34,8 @@ from weaklink.harness.contracts.external_system import (
     Told,
 )
 from weaklink.harness.contracts.state_machine import CancelTimer, Complete, Observe, Send, SetTimer
-from weaklink.harness.drivers.live import external_network, infrastructure
+from weaklink.harness.drivers.live import external_cluster, external_network, infrastructure
+from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.cluster import Cluster
 from weaklink.harness.drivers.live.ports import Reserved
 from weaklink.harness.history.op import fail, info, invoke, ok, seen
@@ -342,3 +343,47 @@ def test_timer_is_for_the_operation_whose_time_is_over_first() -> None:
 def test_what_a_session_sees_is_observed() -> None:
     line = seen("session", "expired")
     assert list(caller().receive("n1", Told(line), 0)) == [Observe(line)]
+
+
+@pytest.mark.live
+@pytest.mark.parametrize("method", ["launch", "invoke"])
+def test_wrong_return_type_names_the_adapter_method(
+    method: str, tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def return_nothing(*_: object) -> None:
+        pass
+
+    if method == "launch":
+        with_database(monkeypatch, launch=lambda *_: ["true"])
+    else:
+        monkeypatch.setattr("tiny.TinyClient.invoke", return_nothing)
+    with pytest.raises(InfrastructureError) as raised:
+        run_plan(tiny, RunOptions(results=tmp_path, retention=Retention.NONE))
+    assert raised.value.code == "invalid-return-value"
+    assert raised.value.info.fields["operation"] == method
+
+
+@pytest.mark.live
+def test_exceptions_of_optional_methods_are_reported(
+    tiny: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def role(*_: object) -> None:
+        raise KeyError
+
+    async def dump(*_: object) -> None:
+        raise ZeroDivisionError
+
+    with_database(monkeypatch, role=role, dump=dump)
+    monkeypatch.setattr(external_cluster, "FINAL_DUMP_TIMEOUT_S", 0.5)
+    plan = changed(tiny, nemesis=(), time_limit=SECOND // 2)
+    outcome = run_plan(plan, RunOptions(results=tmp_path, retention=Retention.NONE))
+    of_role, of_dump = (str(n) for n in outcome.notes if n.code == NoteCode.ADAPTER_METHOD_FAILED)
+    assert "KeyError" in of_role and "ZeroDivisionError" in of_dump
+
+
+def test_optional_method_that_succeeded_once_is_not_reported() -> None:
+    failures = AdapterFailures()
+    for divisor in (0, 1, 0):
+        with failures.catch("role", "n1"):
+            divmod(1, divisor)
+    assert failures.notes() == []

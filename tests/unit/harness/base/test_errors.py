@@ -20,6 +20,8 @@ from weaklink.harness.base.errors import (
     UserError,
     WeaklinkError,
     describe_exception,
+    exception_type,
+    raised_at,
 )
 from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.base.options import OptionCode
@@ -98,3 +100,21 @@ def test_every_code_is_documented() -> None:
     page = (ROOT / "docs/reference/codes.md").read_text()
     documented = set(re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE))
     assert {*ErrorCode, *NoteCode, *OptionCode, *invariant_codes} <= documented
+
+
+def test_exception_type_is_not_an_internal_name() -> None:
+    internal = type("Private", (KeyError,), {"__module__": "weaklink.systems"})
+    users = type("Mine", (KeyError,), {"__module__": "mine"})
+    names = [exception_type(error) for error in (internal(), users(), CRASH)]
+    assert names == ["KeyError", "Mine", "node-crashed"]
+
+
+def test_compiled_library_is_not_user_code() -> None:
+    with pytest.raises(ZeroDivisionError) as raised:
+        exec(compile("1 / 0", "uvloop/loop.pyx", "exec"), {})
+    assert raised_at(raised.value).startswith(f" ({__file__}:")
+
+
+def test_import_of_a_renamed_class_names_its_replacement() -> None:
+    with pytest.raises(ImportError, match="ExternalSystem"):
+        exec("from weaklink import Database")

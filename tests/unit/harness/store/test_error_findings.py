@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
+from tests.support.paths import ROOT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated
 from weaklink.harness.store.error_findings import error_finding, summarize_errors
@@ -64,3 +67,29 @@ def test_summary_repeats_neither_errors_nor_log_lines() -> None:
     summary = summarize_errors([first, second, first, second, first])
     assert [summary.count(word) for word in ("FIRST", "SECOND", "OLD", "NEW")] == [1, 1, 1, 1]
     assert summary.index("FIRST") < summary.index("3") < summary.index("SECOND")
+
+
+def test_reference_lists_the_identifying_fields_of_errors() -> None:
+    page = (ROOT / "docs/reference/codes.md").read_text()
+    section = page.partition("### Identifying fields of an error")[2].partition("\n#")[0]
+    every_field = dict.fromkeys(ErrorFields.__annotations__, "text") | {
+        "exit_status": -9,
+        "time_ns": 0,
+    }
+    documented = re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE)
+    assert documented == list(error_finding(crash(**every_field)).identity)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        crash(log_tail="", exception="KeyError", function="weaklink.systems.f", output="weaklink"),
+        crash(log_tail="\n  weaklink.harness.base.errors.UserError: text"),
+        ErrorInfo(ErrorCode.INTERNAL_ERROR, "", {"function": "json.loads", "output": "weaklink"}),
+    ],
+)
+def test_internal_names_are_details_only(error: ErrorInfo) -> None:
+    finding = error_finding(error)
+    assert finding.identity.keys() <= {"exception"}
+    assert finding.identity.get("exception") == error.fields.get("exception")
+    assert finding.details == error.fields

@@ -258,6 +258,8 @@ def test_bad_input_is_one_error_with_its_place(
     with pytest.raises(HistoryError) as error:
         load(path)
     assert str(error.value).startswith(f"{path}{message}")
+    fields = error.value.info.fields
+    assert str(error.value).startswith(f"{fields['path']}:{fields['line']}: ")
     assert "\n" not in str(error.value)
 
 
@@ -439,6 +441,8 @@ def test_a_json_array_is_read_with_the_lines_of_its_members(tmp_path: Path) -> N
         with pytest.raises(HistoryError) as error:
             load(path)
         assert str(error.value).startswith(f"{path}{message}")
+    fields = error.value.info.fields
+    assert str(error.value).startswith(f"{fields['path']}:{fields['line']}: ")
 
 
 @pytest.mark.parametrize("piece", ["INFO ", "jepsen.", "a", " "])

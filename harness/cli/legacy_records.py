@@ -1,0 +1,107 @@
+"""Interpret the text with which version 1 of the results directory recorded a failure.
+
+The patterns here describe that frozen format. They are never applied to current messages.
+"""
+
+from __future__ import annotations
+
+import re
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.contracts.system import is_own, short_name
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.store.error_findings import error_finding
+from weaklink.harness.store.run_result import Judged, custom_finding
+from weaklink.harness.store.signature import normalize_message, normalize_summary
+
+_LOG_TAIL = re.compile(r"; last lines of .*?: ((?:\n  (?:(?!; node | \(all of it: ).)*)*)")
+_PROCESS_CRASH = re.compile(r"node (\S+) ended by itself \((exit code|signal) (\d+)\)")
+_START_FAILURE = re.compile(r"node (\S+) (?:(ended before it was)|not (?:ready|up) in) ")
+_STOP_TIME = re.compile(r"; the run was stopped there, at [\d.]+ s\Z")
+_SIMULATED_CRASH = re.compile(r"(\S+) ended by itself with (\w+) in (\S+), line \d+(?:: (.*))?")
+_SIMULATOR_COMPLAINT = re.compile(
+    r"^time stands still: |list of effects is expected|: expected (?:whole ns|Send, Persist)"
+    r"|that its type does not allow"
+)
+_CHECKER_CRASH = re.compile(r"the checker broke: (\w+): ")
+
+
+def recorded_error(record: str) -> ErrorInfo | None:
+    """Return the failure of a node's process that a record describes, if it describes one."""
+    tail = _LOG_TAIL.search(record)
+    fields = ErrorFields(log_tail=tail[1] if tail else "")
+    if crash := _PROCESS_CRASH.match(record):
+        status = int(crash[3]) * (-1 if crash[2] == "signal" else 1)
+        fields |= {"node": crash[1], "exit_status": status}
+        return ErrorInfo(ErrorCode.NODE_CRASHED, crash[0], fields)
+    if start := _START_FAILURE.match(record):
+        code = ErrorCode.NODE_START_FAILED if start[2] else ErrorCode.NODE_START_TIMEOUT
+        return ErrorInfo(code, start[0], fields | {"node": start[1]})
+    return None
+
+
+def recorded_finding(check: str, judged: Judged, plan: Plan) -> Finding | None:
+    """Return the finding of a saved result, if its text alone determines it."""
+    record = judged.cause or judged.headline
+    if check == "node-crashes":
+        error = recorded_error(record)
+        return error_finding(error) if error else None
+    if check == "invariants":
+        error = _simulation_error(_STOP_TIME.sub("", record), plan)
+        return error_finding(error) if error else None
+    if judged.verdict == Verdict.UNKNOWN and (crash := _CHECKER_CRASH.match(record)):
+        return Code.CHECKER_CRASHED.finding(record, exception=crash[1])
+    is_custom = check in {short_name(name) for name in plan.checkers if is_own(name)}
+    # Anomalies come from a built-in checker that the user's checker wraps.
+    return custom_finding(record) if is_custom and not judged.anomalies else None
+
+
+def _simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
+    if crash := _SIMULATED_CRASH.match(record):
+        node, exception, function, output = crash.groups("")
+        fields = ErrorFields(node=node, exception=exception, function=function, output=output)
+        return ErrorInfo(ErrorCode.NODE_CRASHED, record, fields)
+    if is_own(plan.system.name) and not _SIMULATOR_COMPLAINT.search(record):
+        return InvariantViolated(record).info
+    return None
+
+
+def is_same_failure(finding: Finding, record: str, traceback: str, *, same_history: bool) -> bool:
+    """Return whether there is evidence that a replay's finding is the recorded failure.
+
+    Only text from other programs and from the user's code is compared. None of it may contradict
+    the record, and unless the replay had the same history, some of it must confirm the record.
+
+    Args:
+        finding: The first finding of the replay.
+        record: The text that version 1 saved for the failure.
+        traceback: The traceback that version 1 saved, if any.
+        same_history: Whether the replay repeated a history that is not empty.
+    """
+    identity = {name: str(value) for name, value in finding.identity.items()}
+    if finding.code == Code.CUSTOM:
+        return identity.get("message", "") == normalize_summary(record)
+    names = [identity[name] in record for name in ("exception", "service") if name in identity]
+    if "function" in identity:
+        names.append(f", in {identity['function'].rpartition('.')[2]}\n" in traceback)
+    texts = [
+        _contains_normalized(record, identity[name])
+        for name in ("output", "message", "found", "program")
+        if name in identity
+    ]
+    if tail := _LOG_TAIL.search(record):
+        texts.append(_last_line(tail[1]) == _last_line(finding.details.get("log_tail", "")))
+    return all(names + texts) and (same_history or bool(texts) or "function" in identity)
+
+
+def _contains_normalized(record: str, normalized: str) -> bool:
+    """Return whether a record contains all the parts of a text that normalization kept."""
+    words = " ".join(record.split())
+    return all(part.strip() in words for part in re.split(r"#|\bnode\b", normalized))
+
+
+def _last_line(log: str) -> str:
+    return normalize_message(log.strip().rpartition("\n")[2])

@@ -1,0 +1,67 @@
+"""Report mistakes in an adapter's methods: wrong return types and persistent exceptions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, describe_exception
+from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.history.node_state import NodeId
+
+T = TypeVar("T")
+
+
+def check_return_type(value: T, adapter: object, method: str, *allowed: type) -> T:
+    """Return the result of an adapter's or client's method.
+
+    Raises:
+        InfrastructureError: If `value` has none of the `allowed` types.
+    """
+    if isinstance(value, allowed):
+        return value
+    required = " or ".join(cls.__name__ for cls in allowed)
+    found = "None" if value is None else type(value).__name__
+    raise InfrastructureError(
+        f"{type(adapter).__name__}.{method}() must return {required}, but it returned {found}",
+        code=ErrorCode.INVALID_RETURN_VALUE,
+        operation=method,
+    )
+
+
+class AdapterFailures:
+    """Collects the exceptions of adapter methods that may fail without ending the run.
+
+    Such methods often fail during faults, so a method is reported only for the nodes on which it
+    never succeeded.
+    """
+
+    def __init__(self) -> None:
+        self._errors: dict[str, dict[NodeId, str]] = {}
+        self._succeeded: set[tuple[str, NodeId]] = set()
+
+    @contextmanager
+    def catch(self, method: str, node: NodeId) -> Iterator[None]:
+        """Suppress and record an exception from one call of a method."""
+        try:
+            yield
+        except Exception as error:
+            if (method, node) not in self._succeeded:
+                self._errors.setdefault(method, {})[node] = describe_exception(error).message
+        else:
+            self._succeeded.add((method, node))
+            self._errors.get(method, {}).pop(node, None)
+
+    def notes(self) -> list[RunNote]:
+        """Return a note for each method that always failed on some node."""
+        return [
+            RunNote(
+                NoteCode.ADAPTER_METHOD_FAILED,
+                f"every call of the adapter's {method}() failed for {', '.join(sorted(errors))}: "
+                f"{errors[min(errors)]}",
+            )
+            for method, errors in self._errors.items()
+            if errors
+        ]
