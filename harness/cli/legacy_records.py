@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.contracts.system import is_own, short_name
@@ -65,7 +65,7 @@ def _simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
         fields = ErrorFields(node=node, exception=exception, function=function, output=output)
         return ErrorInfo(ErrorCode.NODE_CRASHED, record, fields)
     if is_own(plan.system.name) and not _SIMULATOR_COMPLAINT.search(record):
-        return InvariantViolated(record).info
+        return ErrorInfo(ErrorCode.INVARIANT_VIOLATED, record)
     return None
 
 
