@@ -13,6 +13,7 @@ COMMAND_LOGGER = LOGGER.getChild("commands")
 
 _URL_PASSWORD = re.compile(r"(://[^/:@\s]*:)[^/\s]+@")
 _redactors: list[Callable[[str], str]] = []
+_quiet = False
 
 
 class _PrintableFormatter(logging.Formatter):
@@ -34,9 +35,15 @@ def log_to_stderr(level: int) -> None:
         LOGGER.addHandler(handler)
 
 
+def set_quiet(quiet: bool) -> None:
+    """Hide or show progress and passing results. This does not affect the diagnostic log."""
+    global _quiet
+    _quiet = quiet
+
+
 def is_quiet() -> bool:
-    """Return whether only errors are wanted, as with `-q`."""
-    return LOGGER.level >= logging.ERROR
+    """Return whether progress and passing results are hidden, as with `-q`."""
+    return _quiet
 
 
 def log_command(host: str, command: Sequence[str]) -> None:
@@ -66,7 +73,7 @@ def register_secret(secret: str) -> None:
 
 @contextmanager
 def redacting(redactor: Callable[[str], str]) -> Iterator[None]:
-    """Apply `redactor` to the commands that any thread logs within the block."""
+    """Apply `redactor` to the commands that any thread logs or records within the block."""
     _redactors.append(redactor)
     try:
         yield

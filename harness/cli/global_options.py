@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 from typer.main import get_command
 
-from weaklink.harness.base.log import log_to_stderr
+from weaklink.harness.base.log import log_to_stderr, set_quiet
 
 
 def add_verbosity_options(command: Any) -> None:
@@ -21,6 +21,11 @@ def add_verbosity_options(command: Any) -> None:
         current = pending.pop()
         current.params = [*current.params, *options]
         pending += getattr(current, "commands", {}).values()
+
+
+def remove_completion_installer(command: Any) -> None:
+    """Remove Typer's --install-completion, which overwrites files in the user's home directory."""
+    command.params = [it for it in command.params if it.name != "install_completion"]
 
 
 def print_version(requested: bool) -> None:
@@ -36,7 +41,7 @@ def print_version(requested: bool) -> None:
 
 def _set_quiet(given: bool) -> None:
     if given:
-        log_to_stderr(logging.ERROR)
+        set_quiet(True)
 
 
 def _set_verbose(given: bool) -> None:

@@ -20,8 +20,12 @@ import typer
 
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD, EXIT_USAGE
-from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr
-from weaklink.harness.cli.global_options import add_verbosity_options, print_version
+from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
+from weaklink.harness.cli.global_options import (
+    add_verbosity_options,
+    print_version,
+    remove_completion_installer,
+)
 
 # Errors that are no bug of ours.
 OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
@@ -258,7 +262,9 @@ def check(
         ),
     ] = "",
     time_limit: Annotated[str, typer.Option(help="processor time for each history")] = "60s",
-    memory_limit: Annotated[str, typer.Option(help="for each history")] = "1GB",
+    memory_limit: Annotated[
+        str | None, typer.Option(help="for each history; 1GB otherwise")
+    ] = None,
     split: Annotated[
         str,
         typer.Option(
@@ -302,6 +308,21 @@ def check(
     from weaklink.harness.cli.commands import check as commands
 
     if model is None:
+        commands.reject_without_model(
+            {
+                "--level": level,
+                "--allow": allow,
+                "--initial": initial,
+                "--columns": columns,
+                "--split": split,
+                "--bound": bound,
+                "--bound-versions": bound_versions,
+                "--jobs": jobs,
+                "--pictures": pictures,
+                "--unique": unique or None,
+                "--cas-mismatch": cas_mismatch or None,
+            }
+        )
         return commands.check_folders(histories, time_limit, memory_limit, json=json)
     how = commands.terms(
         model,
@@ -686,6 +707,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         return _run(arguments)
     finally:
+        set_quiet(False)
         if LOGGER.level != log_level:
             log_to_stderr(logging.NOTSET)
             LOGGER.setLevel(log_level)
@@ -716,6 +738,7 @@ def _run(arguments: Sequence[str] | None) -> int:
         # Not `app(...)`, which turns Ctrl-C into a bare exit code and loses what was kept.
         command = get_command(app)
         add_verbosity_options(command)
+        remove_completion_installer(command)
         if instruction := os.environ.get(COMPLETION_VARIABLE):
             from typer.completion import shell_complete
 
@@ -723,7 +746,7 @@ def _run(arguments: Sequence[str] | None) -> int:
         words = list(sys.argv[1:] if arguments is None else arguments)
         try:
             context = command.make_context("weaklink", words)
-        except SystemExit as end:  # Typer's completion options end this way
+        except SystemExit as end:  # --show-completion ends this way
             return int(end.code or 0)
         with context:
             from weaklink.checker.base.budget import tell_compiling

@@ -34,6 +34,7 @@ from weaklink.harness.plan.schema import (
     lasting,
 )
 from weaklink.harness.plan.ssh_target import hidden
+from weaklink.harness.plan.template_fields import protect_variables
 from weaklink.harness.plan.yaml_source import Override, Tree, given, override, parse, sort_issues
 
 PlanSource = Path | Mapping[str, Any]
@@ -119,6 +120,9 @@ def parse_plan(
         override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
     plan, errors = _convert(tree, path)
+    if plan and any("{" in value for _, value in tree.variables()):
+        protect_variables(tree, environ, has_programs=plan.system.name in (PROGRAM, SERVICES))
+        plan, errors = _convert(tree, path)
     issues += _locate(tree, errors, issues)
     return ParsedPlan(plan, tree, issues, renamer.warnings)
 

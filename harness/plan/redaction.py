@@ -19,6 +19,7 @@ from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.errors import CUT, ErrorInfo
 from weaklink.harness.base.file_names import LOG
+from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.history.op import ASSERTION, LOGGED, NEMESIS, Op
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import SHORTEST, values_in
@@ -45,7 +46,7 @@ class Secrets:
             form: f"${{{name}}}"
             for (_, text), written in plan.variables.items()
             for name, value in values_in(text, written)
-            for part in _parts(value)
+            for part in (*_parts(value), *_parts(restore_braces(value)))
             if len(part) >= SHORTEST and not part.isdigit() and part not in saved
             for form in _forms(part)
         }

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionCode, OptionPath, describe_value, format_path
 from weaklink.harness.contracts.system import name_of
 
 if TYPE_CHECKING:
     import yaml
 
-_VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-([^}]*))?\}")
+_VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-((?:\{[^{}]*\}|[^}])*))?\}")
 SHORTEST = 6  # Characters of a secret. A shorter value also occurs where it is not meant.
 LONGEST = 1_000_000  # characters of a plan: no more are read
 MOST_VALUES = 100_000  # in a plan, aliases counted as often as they are named
@@ -144,6 +145,17 @@ def values_in(text: str, written: str) -> list[tuple[str, str]]:
     marked = _VARIABLE.sub(lambda match: match[1] or "\0", written)
     found = re.fullmatch("(.*?)".join(map(re.escape, marked.split("\0"))), text, re.DOTALL)
     return list(zip(variables, found.groups() if found else [text], strict=False))
+
+
+def expand_in_template(written: str, environ: Mapping[str, str]) -> str:
+    """Expand variables so that their values stay literal. Defaults are part of the template."""
+
+    def value(match: re.Match[str]) -> str:
+        if match[1]:
+            return "${"
+        return protect_braces(environ[match[2]]) if match[2] in environ else match[3] or ""
+
+    return _VARIABLE.sub(value, written)
 
 
 def as_written(text: str, variables: Mapping[tuple[str, str], str]) -> str:

@@ -18,7 +18,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.log import LOGGER, log_to_stderr
+from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.formatting import visible
 
@@ -94,7 +94,7 @@ class _Worker(Generic[T, R]):
         done = getattr(self._do, "func", self._do)  # of a partial, what it calls
         context.set_forkserver_preload([done.__module__])
         self.pipe, theirs = context.Pipe()
-        given = self._do, theirs, dict(os.environ), LOGGER.level
+        given = self._do, theirs, dict(os.environ), LOGGER.level, is_quiet()
         self._process = context.Process(target=_work, args=given, daemon=False)
         main, sys.modules["__main__"] = sys.modules["__main__"], ModuleType("__main__")
         try:
@@ -142,12 +142,15 @@ class _Worker(Generic[T, R]):
         self._process.join()
 
 
-def _work(do: Callable[[Any], Any], pipe: Any, environment: dict[str, str], log_level: int) -> None:
+def _work(
+    do: Callable[[Any], Any], pipe: Any, environment: dict[str, str], log_level: int, quiet: bool
+) -> None:
     """What a process does from first to last, in the environment of whoever asks for it: the server
     that it comes from has an older one."""
     os.environ.clear()
     os.environ.update(environment)
     log_to_stderr(log_level)
+    set_quiet(quiet)
     unshare.take_rights()  # before there are threads
     serve(do, pipe)
 

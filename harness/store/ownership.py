@@ -27,6 +27,20 @@ _RESULTS_FILES = {
 }
 _MARKER = ".weaklink"
 
+# A report's signatures come after its headline, which may be long.
+_REPORT_HEAD_BYTES = 1 << 16
+_PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
+_PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Matplotlib's output without its metadata
+_REPORT_FILES = {
+    "report.html": _PAGE,
+    "brief.html": _PAGE,
+    "brief.md": re.compile(rb"\n\*\*Likely to blame: "),
+    "brief.json": re.compile(rb'\A\{\s*"headline":.*"blame":', re.DOTALL),
+    **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg", "messages.svg"), _PLOT),
+    "anomalies/*.html": _PAGE,
+    "anomalies/*.svg": _PLOT,
+}
+
 
 class ForeignFileError(UserError):
     """Weaklink would have to replace or delete a file that it did not create."""
@@ -46,13 +60,29 @@ def check_results_directory(results: Path) -> None:
         check_run_link(results / name)
 
 
-def check_replaceable(path: Path, signature: re.Pattern[bytes]) -> None:
+def check_report_files(run: Path) -> None:
+    """Check that each file that a new report would replace or delete belongs to an earlier report.
+
+    Raises:
+        ForeignFileError: If one does not.
+    """
+    for pattern, signature in _REPORT_FILES.items():
+        for path in run.glob(pattern):
+            check_replaceable(path, signature, _REPORT_HEAD_BYTES)
+    for thumbnail in run.glob("anomalies/*.png"):
+        if not thumbnail.with_suffix(".svg").exists():
+            raise _refusal(thumbnail)
+
+
+def check_replaceable(
+    path: Path, signature: re.Pattern[bytes], head_bytes: int = HEAD_BYTES
+) -> None:
     """Raise ForeignFileError if `path` is a file with contents that lack the signature."""
     try:
         if not path.is_file():
             return
         with path.open("rb") as file:
-            head = file.read(HEAD_BYTES)
+            head = file.read(head_bytes)
     except OSError:
         return  # writing reports this
     if head and not signature.search(head):

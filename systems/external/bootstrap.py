@@ -11,7 +11,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import error_text
-from weaklink.harness.drivers.live.hosts.child_env import child_environment
+from weaklink.harness.drivers.live.hosts.child_env import start_command
 
 LIMIT = 0.5  # seconds to wait at a time
 
@@ -51,13 +51,8 @@ async def run(command: list[str], folder: str = "", environment: Mapping[str, st
     """What a command says that is run beside weaklink, in this folder (if it is there) and with
     this added to its environment. Raises InfrastructureError where it fails."""
     log_command("local", command)
-    process = await asyncio.create_subprocess_exec(
-        *command,
-        stdin=DEVNULL,
-        stdout=PIPE,
-        stderr=STDOUT,
-        cwd=_if_here(folder),
-        env=child_environment(command, environment),
+    process = await start_command(
+        command, environment, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, cwd=_if_here(folder)
     )
     try:
         said, _ = await process.communicate()

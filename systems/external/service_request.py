@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, value_of
 from weaklink.harness.contracts.requests import EXIT_STATUS, RequestKind, ServiceRequest
@@ -54,7 +55,7 @@ def check_request(request: ServiceRequest, known: Collection[str]) -> Iterator[O
 
 
 def _sql_clients(f: str, request: ServiceRequest, target: Target) -> BySql:
-    return BySql(SqlClientOptions(url=target.url, statements={f: request.sql}))
+    return BySql(SqlClientOptions(url=protect_braces(target.url), statements={f: request.sql}))
 
 
 async def _open_client(f: str, request: ServiceRequest, target: Target) -> ExternalClient:

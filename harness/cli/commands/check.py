@@ -22,6 +22,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_WRONG,
     worst_across,
 )
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.plugins import own
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.terminal import say, say_json
@@ -49,6 +50,7 @@ ETCD = "etcd"  # what a report of its robustness tests is judged by
 JEPSEN = "jepsen:"  # before the name of a workload that is also a model's
 MOST = 3  # anomalies that are shown with their operations; the first line says how many there are
 RAISE = "raise --time-limit", "raise --memory-limit"  # the advice for a check that reached one
+DEFAULT_MEMORY_LIMIT = "1GB"
 _EXITS = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_WRONG, Verdict.UNKNOWN: EXIT_UNKNOWN}
 
 
@@ -97,7 +99,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
 def terms(
     model: str,
     time_limit: str,
-    memory_limit: str,
+    memory_limit: str | None,
     split: str,
     bound: str = "",
     versions: int | None = None,
@@ -157,11 +159,11 @@ def _asked(model: str, initial: str | None, allow: str) -> tuple[str, dict[str, 
     return f"{model}:{initial}", options
 
 
-def _memory_limit(text: str) -> int:
+def _memory_limit(text: str | None) -> int:
     from weaklink.checker.base.budget import size
 
     try:
-        return size(text)
+        return size(DEFAULT_MEMORY_LIMIT if text is None else text)
     except ValueError as error:
         raise UserError(f"--memory-limit: {error}") from error
 
@@ -236,7 +238,7 @@ def _print_result(judged: _Judged, json: bool, pictures: Path | None) -> None:
     if json:
         anomalies = anomaly_data(history, result) if wrong else ()
         say_json(replace(checked, anomalies=anomalies))
-    else:
+    elif judged.code != EXIT_OK or not is_quiet():
         lines = [_line(checked), *(anomaly_lines(history, result) if wrong else ())]
         say("\n  ".join(lines))
     if pictures is not None and wrong:
@@ -245,7 +247,16 @@ def _print_result(judged: _Judged, json: bool, pictures: Path | None) -> None:
             say(f"  {line}", err=json)
 
 
-def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, json: bool) -> int:
+def reject_without_model(options: Mapping[str, object]) -> None:
+    """Raise UserError if any of these options, which need --model, has a value."""
+    if given := [name for name, value in options.items() if value not in (None, "")]:
+        advice = "A run directory is checked as its plan says; `weaklink report RUN` draws it"
+        raise UserError(f"{', '.join(given)}: only with --model. {advice}")
+
+
+def check_folders(
+    names: Sequence[str], time_limit: str, memory_limit: str | None, *, json: bool
+) -> int:
     """Judge kept runs by their own plans, and etcd's reports by etcd's promises; the exit code over
     all. Raises UserError for what is neither: a history alone needs a model."""
     from weaklink.checker.models import MODELS
@@ -255,6 +266,8 @@ def check_folders(names: Sequence[str], time_limit: str, memory_limit: str, *, j
     for name in names:
         if name == "-" or (Path(name).is_file() and Path(name).name != "plan.yaml"):
             raise UserError(f"{name}: a history needs --model, one of {known}")
+        if not _is_report(Path(name)):
+            reject_without_model({"--memory-limit": memory_limit})
     limit, memory = duration_of("--time-limit", time_limit), _memory_limit(memory_limit)
     return worst_across(
         [
@@ -297,6 +310,8 @@ def _check_report(name: str, time_limit: int, memory_limit: int, *, json: bool) 
     if json:
         say_json(replace(checked, anomalies=broken, findings=result.findings))
         return _EXITS[result.verdict]
+    if result.verdict == Verdict.VALID and is_quiet():
+        return EXIT_OK
     figures = [
         several(ops, "op"),
         *(several(data[f"{w}s"], w) for w in ("revision", "event") if data),

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import worst_within
+from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary as paragraph
 from weaklink.harness.cli.commands.run import plain, write_index
 from weaklink.harness.cli.terminal import say, say_json
@@ -17,6 +18,7 @@ from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import replay_command
+from weaklink.harness.store.ownership import check_report_files
 from weaklink.harness.store.run_directory import StoredRun, ask_inside
 from weaklink.harness.store.run_result import headline
 
@@ -54,10 +56,11 @@ def redraw(name: str) -> int:
 
 
 def _ask_to_write(folder: Path) -> None:
-    """Raise UserError where the report's page cannot be written, or a picture would be written
-    outside the folder."""
+    """Raise UserError if the report cannot be written, would be written outside the directory, or
+    would replace a file of the user."""
     drawn = [path for path in folder.iterdir() if path.suffix in DRAWN or path.name == ANOMALIES]
     ask_inside(folder, *drawn)
+    check_report_files(folder)
     page = folder / "report.html"
     is_new = not page.exists()
     try:
@@ -78,6 +81,8 @@ def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
     code = worst_within([judgement.exit for judgement in again.judged.values()])
     if json:
         say_json(plain(again.run.plan, _driver_of(again.run), folder, again.judged, code))
+        return code
+    if code == EXIT_OK and is_quiet():
         return code
     summary = paragraph.verdicts(system_name(again.run.plan), again.judged, code)
     said = clean(headline(again.judged))

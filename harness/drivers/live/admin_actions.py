@@ -12,6 +12,7 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -127,6 +128,7 @@ class Operator:
     ) -> None:
         """Have a command with these words run on a host; `over` is called when it has ended."""
         command = [re.sub(r"\{(\w+)\}", lambda it: words.get(it[1], it[0]), w) for w in run.command]
+        command = [restore_braces(word) for word in command]
         task = asyncio.create_task(host.run(command, limit=run.limit / SECOND))
         task.add_done_callback(lambda _: over())
         self._running[run.tag] = command, task

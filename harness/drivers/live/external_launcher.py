@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
+from weaklink.harness.base.log import redact
 from weaklink.harness.contracts.driver import Setup
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -102,7 +103,7 @@ class ExternalLauncher:
         """Write the files of a node or job, and start its command after `prefix`."""
         service, folder = self._database.service_of(member.name), member.folder
         await member.host.call(host_files.make, member.data)
-        for name, text in {**spec.files, "command": shlex.join(spec.argv)}.items():
+        for name, text in {**spec.files, "command": shlex.join(map(redact, spec.argv))}.items():
             await member.host.call(host_files.write_inside, folder, name, text.encode())
         as_nobody = service.node_settings.run_as_non_root
         argv = (*prefix, *(AS_NOBODY if as_nobody else ()), *spec.argv)

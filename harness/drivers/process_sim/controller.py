@@ -7,20 +7,21 @@ from __future__ import annotations
 import logging
 import os
 import pickle
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.base.log import COMMAND_LOGGER
+from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.contracts.driver import Command, Status
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts.simulated import ask
 from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, Step, commands, encode
 from weaklink.harness.history.op import Op
+from weaklink.harness.plan.redaction import Secrets
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 
@@ -65,7 +66,9 @@ def main() -> None:
     COMMAND_LOGGER.addHandler(_ForwardingHandler())
     COMMAND_LOGGER.propagate = False
     setup, folder, hook = pickle.loads(ask("plan"))
+    redactor: Callable[[str], str] = str
     if isinstance(setup, Plan):
+        redactor = Secrets(setup).hidden
         setup = build.test(replace(setup, driver=DriverMode.LIVE, hosts="local")).setup.with_hook(
             hook
         )
@@ -75,7 +78,8 @@ def main() -> None:
         ask("status", pickle.dumps(status))
 
     try:
-        ending: Any = LiveDriver().drive(setup, Steps(), on_status)
+        with redacting(redactor):
+            ending: Any = LiveDriver().drive(setup, Steps(), on_status)
     except WeaklinkError as error:
         ending = error
     ask("over", pickle.dumps(ending), setup.hook.effect if setup.hook else "")

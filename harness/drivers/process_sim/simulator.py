@@ -20,6 +20,8 @@ from weaklink.harness.base.durations import MS, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.drivers.live.hosts.local import ReaperProcess
+from weaklink.harness.drivers.live.hosts.process_tree import MARK
 from weaklink.harness.drivers.live.native_build import built
 from weaklink.harness.drivers.live.open_files import allow_files
 from weaklink.harness.drivers.process_sim import seccomp
@@ -98,6 +100,7 @@ class World:
         self._requests = GuestRequests(self)
         self._handlers = {**self._requests.handlers, **self.network.calls}
         self._workspace = Workspace()
+        self._reaper = ReaperProcess()  # for children that are not simulated
         self.folder = self._workspace.path
         self._acceptor = GuestAcceptor(self, self._workspace, seed, fsync)
 
@@ -131,6 +134,7 @@ class World:
     def close(self) -> None:
         """Kill every process, and remove `folder`."""
         self.end()
+        self._reaper.close()
         self._requests.restore_terminal()
         for host in self.hosts.values():
             if host.disk:
@@ -192,7 +196,12 @@ class World:
         temporary = f"{self.folder}/{host}"
         os.makedirs(temporary, exist_ok=True)
         address = f"{self._workspace.socket_path}:{process.number}"
-        environment = {"TMPDIR": temporary, **environment, VARIABLE: address}
+        environment = {
+            "TMPDIR": temporary,
+            **environment,
+            VARIABLE: address,
+            MARK: self._reaper.mark,
+        }
         try:
             process.launch(command, environment, folder, log, self.floor)
         except OSError as error:

@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError, shortened
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.contracts.requests import Command
-from weaklink.harness.drivers.live.hosts.child_env import child_environment
+from weaklink.harness.drivers.live.hosts.child_env import start_command
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import Refused, Unsure
 from weaklink.systems.external.clients.template import READS, words_at, words_of
@@ -174,13 +174,7 @@ async def _begun(command: list[str]) -> _Program:
         os.write(ours, b" ")
         pipe = asyncio.subprocess.PIPE
         log_command("local", command)
-        process = await asyncio.create_subprocess_exec(
-            *command,
-            stdin=theirs,
-            stdout=pipe,
-            limit=LONGEST,
-            env=child_environment(command),
-        )
+        process = await start_command(command, stdin=theirs, stdout=pipe, limit=LONGEST)
         async with asyncio.timeout(BEGIN_LIMIT):
             while _unread(theirs):
                 if process.returncode is not None:

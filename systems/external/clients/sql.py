@@ -16,6 +16,7 @@ from msgspec import UNSET, Struct, field
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op
@@ -73,7 +74,8 @@ class Statement(Struct, frozen=True):
         for match in PLACES.finditer(text):
             pieces += [text[end : match.start()].replace("%", "%%"), place(match)]
             end = match.end()
-        return cls("".join((*pieces, text[end:].replace("%", "%%"))), tuple(values))
+        pieces.append(text[end:].replace("%", "%%"))
+        return cls(restore_braces("".join(pieces)), tuple(values))
 
     def filled(self, words: Mapping[str, Any]) -> list[Any]:
         """The values with these words. Raises ValueError for a word that is not known."""

@@ -12,6 +12,7 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta
 
 from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
@@ -66,7 +67,7 @@ def written(template: str, words: Mapping[str, Any], *, in_url: bool = False) ->
         shown = b64encode(shown.encode()).decode() if match[3] == BASE64 else shown
         return quote(shown, safe="") if in_url else shown
 
-    return WORD.sub(text, template)
+    return restore_braces(WORD.sub(text, template))
 
 
 def _word(name: str, words: Mapping[str, Any]) -> Any:

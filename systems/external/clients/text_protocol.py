@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from weaklink.harness.base.errors import shortened
+from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -178,14 +179,14 @@ def _found(template: str, line: str, words: Mapping[str, Any]) -> dict[str, str]
 def _pattern(template: str, words: Mapping[str, Any], names: list[str]) -> Iterator[str]:
     end = 0
     for word in WORD.finditer(template):
-        yield re.escape(template[end : word.start()])
+        yield re.escape(restore_braces(template[end : word.start()]))
         end = word.end()
         if word[2] and words.get(word[2]) is None:
             names.append(word[2])
             yield "(.*?)"
         else:
             yield re.escape(written(word[0], words))
-    yield re.escape(template[end:])
+    yield re.escape(restore_braces(template[end:]))
 
 
 def _value(op: Op, told: Mapping[str, str]) -> Any:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
+from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.base.log import LOGGER, log_command, log_to_stderr, redacting
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.external_system import secret
@@ -81,3 +82,26 @@ def test_show_completion_prints_a_script_for_the_calling_shell() -> None:
         [*command, sys.executable], env=os.environ, capture_output=True, text=True
     )
     assert done.returncode == 0 and "_WEAKLINK_COMPLETE=complete_bash" in done.stdout
+
+
+def test_completion_is_never_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert main(["--install-completion"]) == EXIT_USAGE
+
+
+@pytest.mark.parametrize("flags", [["-q", "-v"], ["-v", "-q"]])
+def test_quiet_and_verbose_are_independent(
+    flags: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["run", "plan.yaml", "--driver", "live", *flags]) == 0
+    out, err = capsys.readouterr()
+    assert not out and "node_main n1" in err
+
+
+@pytest.mark.parametrize("model", [[], ["--model", "cas-register"]])
+def test_quiet_hides_checks_that_pass(model: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["-q", "run", "plan.yaml"]) == 0
+    assert main(["-q", "check", "results/latest", *model]) == 0
+    assert not capsys.readouterr().out
+    assert main(["check", "results/latest", *model]) == 0
+    assert capsys.readouterr().out

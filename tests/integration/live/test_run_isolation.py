@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +39,7 @@ HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
 # Writes its environment to the file in its first argument.
 DUMP = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
+SPAWN = "import subprocess, sys; subprocess.Popen(['sleep', sys.argv[1]], start_new_session=True)"
 # Runs a command with unshare(2) forbidden, as in a default Docker container.
 WITHOUT_NAMESPACES = """
 import ctypes, os, platform, struct, sys
@@ -262,3 +265,106 @@ def test_postgres_ignores_pg_variables_and_is_not_asked_for_tables_it_lacks() ->
     done = run_plan("live", PGSSLMODE="require", PGTARGETSESSIONATTRS="standby")
     assert done.returncode == EXIT_OK, done.stdout
     assert '"kv"' not in Path("results/latest/db1/node.log").read_text()
+
+
+def sleepers(duration: str) -> list[int]:
+    """Return the pids of the processes `sleep DURATION`."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            if path.read_bytes() == f"sleep\0{duration}\0".encode():
+                found.append(int(path.parent.name))
+    return found
+
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["finished", "killed"])
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> None:
+    duration = f"600.{uuid.uuid4().int % 10**9}"
+
+    def daemon(name: str) -> list[str]:
+        start = f"env -i setsid sleep {duration} </dev/null >/dev/null 2>&1 &"
+        return ["sh", "-c", f"{start} touch {Path.cwd()}/results/current/{name}.started"]
+
+    write_plan(
+        f"import subprocess; subprocess.Popen(['sleep', '{duration}'], start_new_session=True)",
+        {"post_start": daemon("post_start")},
+        {"migrate": {"command": [sys.executable, "-c", SPAWN, duration], "oneshot": True}},
+        workload={"operations": {"ping": {"get": "/"}, "call": {"run": daemon("client")}}},
+        nemesis=[{"fault": "exec", "command": daemon("fault"), "at": "100ms"}],
+        time_limit="1h" if is_killed else "2s",
+        concurrency=1,
+        rate=10,
+    )
+    with subprocess.Popen([*WEAKLINK, "run", "plan.yaml", "--driver", driver]) as controller:
+        try:
+            wait_until(lambda: len([*Path("results/current").glob("*.started")]) == 3)
+            if is_killed:
+                wait_until(lambda: len(sleepers(duration)) >= 4)
+                controller.kill()
+                wait_until(lambda: not sleepers(duration))
+            else:
+                controller.wait()
+                assert not sleepers(duration)
+        finally:
+            controller.kill()
+            for pid in sleepers(duration):
+                os.kill(pid, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_command_file_has_no_secret_while_the_run_lasts(driver: str) -> None:
+    server = [sys.executable, "server.py", "{client}", "20", "--key=${KEY}"]
+    write_plan(service={"command": server}, time_limit="1h")
+    recorded = Path("results/current/api1/command")
+    command = [*WEAKLINK, "run", "plan.yaml", "--driver", driver]
+    with subprocess.Popen(command, env={**os.environ, "KEY": SECRET}) as controller:
+        try:
+            wait_until(lambda: recorded.exists() and recorded.read_text())
+        finally:
+            controller.kill()
+    assert recorded.read_text().endswith("'--key=${KEY}'")
+
+
+def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -> None:
+    value = "ab{node}{Sekr3t}{{x}}{1..5}{a|b}{order.id}{each_peer}cd"
+
+    def save(name: str) -> list[str]:
+        return ["sh", "-c", f'printf %s "$0" > {Path.cwd()}/{name}.seen', "${TOKEN}"]
+
+    write_plan(
+        f"see = lambda name, text: open('{Path.cwd()}/' + name + '.seen', 'w').write(text)\n"
+        "see('environment', os.environ['K']); see('file', open('conf').read())\n"
+        "see('default', os.environ['D']); print(os.environ['K'], flush=True)\n"
+        "BaseHTTPRequestHandler.log_request = "
+        "lambda it, *_: it.path != '/' and see(it.path[1:], it.headers['K'])",
+        {
+            "environment": {"K": "${TOKEN}", "D": "${UNSET:-{node}}/${SET:-{node}}"},
+            "files": {"conf": "${TOKEN}"},
+            "post_start": save("post_start"),
+        },
+        workload={
+            "operations": {
+                "ping": {"get": "/request", "headers": {"K": "${TOKEN}"}},
+                "call": {"run": save("client")},
+            }
+        },
+        properties=[
+            {
+                "name": "p",
+                "eventually": {"get": "/query", "headers": {"K": "${TOKEN}"}, "expect": 1},
+            }
+        ],
+        nemesis=[{"fault": "exec", "command": save("fault"), "at": "100ms"}],
+        time_limit="2s",
+        concurrency=1,
+        rate=20,
+    )
+
+    done = run_plan("live", "-v", TOKEN=value, SET="set")
+
+    seen = {path.stem: path.read_text() for path in Path().glob("*.seen")}
+    places = ("environment", "file", "post_start", "request", "client", "query", "fault")
+    assert seen == {**dict.fromkeys(places, value), "default": "api1/set"}, done.stderr
+    saved = [path.read_bytes() for path in Path("results").rglob("*") if path.is_file()]
+    assert not any(b"Sekr3t" in it for it in (*saved, done.stdout.encode(), done.stderr.encode()))

@@ -7,12 +7,17 @@ documents the list.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import site
 import threading
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext, suppress
+from functools import partial
+from typing import Any
 
 from weaklink.harness.drivers.live.hosts.probe import modules, path
+from weaklink.harness.drivers.live.hosts.process_tree import MARK, open_mark
 
 INHERITED = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
 CONSTANT = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
@@ -44,6 +49,43 @@ def child_environment(
         **(modules(command) if command else {}),
         **(named or {}),
     }
+
+
+async def start_command(
+    command: Sequence[str], named: Mapping[str, str] | None = None, **options: Any
+) -> asyncio.subprocess.Process:
+    """Start a command of the current run on the controller's machine.
+
+    The command gets the run's mark and its own session, so that the reaper finds whatever it leaves
+    running.
+
+    Args:
+        command: The program and its arguments.
+        named: The variables that the plan sets.
+        options: Passed to `asyncio.create_subprocess_exec`.
+
+    Raises:
+        OSError: If the command cannot be started.
+    """
+    environment = child_environment(command, named)
+    with open_mark(environment[MARK]) if MARK in environment else nullcontext(()) as marked:
+        if not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
+            options["preexec_fn"] = partial(_inherit_only, marked)
+        return await asyncio.create_subprocess_exec(
+            *command, env=environment, pass_fds=marked, start_new_session=True, **options
+        )
+
+
+def _inherit_only(descriptors: Sequence[int]) -> None:
+    """Do what `close_fds` does, which uvloop lacks.
+
+    Otherwise a command's background process holds copies of the output pipe even if its output is
+    redirected, and the command never seems to end.
+    """
+    for descriptor in map(int, os.listdir("/dev/fd")):
+        if descriptor > 2 and descriptor not in descriptors:
+            with suppress(OSError):  # the one that listed the directory
+                os.set_inheritable(descriptor, False)
 
 
 def private_home(directory: str) -> dict[str, str]:

@@ -150,13 +150,18 @@ class LocalHost(Here):
                 program=command[0],
             )
         log_command(self.name, command)
-        with unshare.within(self.network), unshare.shared_rights():
+        with (
+            process_tree.open_mark(self._reaper.mark) as marked,
+            unshare.within(self.network),
+            unshare.shared_rights(),
+        ):
             process = subprocess.Popen(
                 command,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 env=environment,
+                pass_fds=marked,
                 start_new_session=True,
             )
         self._reaper.watch((process.pid, ""))
@@ -325,25 +330,27 @@ def peak_mb(pid: int) -> float:
     return 0.0
 
 
-class Reaper:
-    """The process that ends all others if the controller cannot: see reaper.py. Where somebody
-    kills it, another takes its place, and is told all that it was told.
+class ReaperProcess:
+    """The process that ends all others if the controller cannot: see reaper.py. If it is killed,
+    another takes its place and receives the same instructions.
 
-    It also owns the run's scratch directory. `environment` is the base environment of the run's
-    processes on this machine."""
+    Attributes:
+        mark: When the reaper is closed or the controller dies, every process that has this mark
+            is killed with its descendants; see process_tree.py.
+    """
 
-    def __init__(self) -> None:
-        self._scratch = ScratchDirectory()
-        token = os.environ.get(TOKEN) or uuid.uuid4().hex
-        set_run_variables({**private_home(str(self._scratch.path)), TOKEN: token})
-        self.environment = child_environment(named=_python_variables())
+    def __init__(self, *, removes_shared_memory: bool = False) -> None:
+        self.mark = uuid.uuid4().hex
+        self._flags = ["--shared-memory"] if removes_shared_memory else []
+        self._own_environment = child_environment(named=_python_variables())
         self._told: list[bytes] = []
         self._lock = threading.Lock()  # who tells it something, and who puts another in its place
         self._is_over = False
         self._begin()
         self._keeper = threading.Thread(target=self._keep, daemon=True)
         self._keeper.start()
-        for segment in shared_memory.list_segments():
+        self.watch((process_tree.NO_PID, self.mark))
+        for segment in shared_memory.list_segments() if removes_shared_memory else ():
             self._tell(b"=%s\n" % segment.encode())
 
     def _begin(self) -> None:
@@ -352,11 +359,11 @@ class Reaper:
         try:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-S", str(Path(__file__).with_name("reaper.py")),
-                 str(os.getpid())],
+                 str(os.getpid()), str(os.getsid(0)), *self._flags],
                 stdin=read,
                 stdout=subprocess.DEVNULL,
                 start_new_session=True,
-                env=self.environment,
+                env=self._own_environment,
             )  # fmt: skip
         except OSError:
             os.close(pipe)
@@ -379,12 +386,6 @@ class Reaper:
                     for line in self._told:
                         os.write(self._pipe, line)
             time.sleep(REAPER_AGAIN)
-
-    @property
-    def token(self) -> str:
-        """The run's short name, four letters or digits, for what it makes on hosts."""
-        word = "".join(c for c in self.environment[TOKEN].lower() if c.isascii() and c.isalnum())
-        return word[:4] or "0000"
 
     def watch(self, root: process_tree.Root) -> None:
         """End this process and its descendants when the controller is gone."""
@@ -419,7 +420,7 @@ class Reaper:
                     os.write(self._pipe, line)
 
     def close(self) -> None:
-        """Let the reaper go, once all it watched has ended."""
+        """Have the reaper kill what it still watches, and wait until it has exited."""
         with self._lock:
             self._is_over = True
             os.close(self._pipe)
@@ -427,6 +428,33 @@ class Reaper:
         if self._keeper.is_alive():
             self._process.kill()
             self._keeper.join()
+
+
+class Reaper(ReaperProcess):
+    """The reaper of a live run, which also owns the run's scratch directory.
+
+    Attributes:
+        environment: The base environment of the run's processes on this machine.
+    """
+
+    def __init__(self) -> None:
+        self._scratch = ScratchDirectory()
+        token = os.environ.get(TOKEN) or uuid.uuid4().hex
+        variables = {**private_home(str(self._scratch.path)), TOKEN: token}
+        set_run_variables(variables)
+        super().__init__(removes_shared_memory=True)
+        set_run_variables({**variables, process_tree.MARK: self.mark})
+        self.environment = child_environment(named=_python_variables())
+
+    @property
+    def token(self) -> str:
+        """The run's short name, four letters or digits, for what it makes on hosts."""
+        word = "".join(c for c in self.environment[TOKEN].lower() if c.isascii() and c.isalnum())
+        return word[:4] or "0000"
+
+    def close(self) -> None:
+        """Kill what the run's commands left running, and remove the scratch directory."""
+        super().close()
         set_run_variables({})
         self._scratch.close()
 

@@ -29,6 +29,7 @@ SOON = 0.5  # the same before they are killed: one that waits for another's disk
 LOOK_EVERY = 0.001  # seconds between looks
 
 Root = tuple[int, str]  # the process that was started, and its mark
+NO_PID = -1  # in a root whose processes are known only by their mark
 
 
 class Process:
@@ -60,8 +61,13 @@ def go_on(roots: Collection[Root]) -> None:
         _rest(until)
 
 
-def end(roots: Collection[Root]) -> set[str]:
+def end(roots: Collection[Root], spared_session: int | None = None) -> set[str]:
     """Kill these process trees, and wait until all their processes are gone.
+
+    Args:
+        roots: The trees.
+        spared_session: The controller's session, which may include the user's shell. The controller
+            holds a mark while it starts a process, but its session is never part of a tree.
 
     Returns:
         The shared memory segments that the processes had mapped.
@@ -69,7 +75,7 @@ def end(roots: Collection[Root]) -> set[str]:
     Raises:
         TimeoutError: If a process does not end.
     """
-    family, until = _Family(roots), time.monotonic() + ENDING
+    family, until = _Family(roots, spared_session), time.monotonic() + ENDING
     with contextlib.suppress(TimeoutError):  # a child of one killed first might not be found
         _halt(family, SOON)
     living = family.look()
@@ -122,7 +128,8 @@ class _Family:
     """The roots and their descendants. One that was found stays found, whatever becomes of its
     parents; a stranger stays one, and is not looked at again: a machine may have thousands."""
 
-    def __init__(self, roots: Collection[Root]) -> None:
+    def __init__(self, roots: Collection[Root], spared_session: int | None = None) -> None:
+        self._spared_session = spared_session
         self._marks = [f"{MARK}={mark}".encode() for _, mark in roots if mark]
         self._ours = {pid for pid, _ in roots}  # processes, and their sessions
         self._strangers = {os.getpid()}
@@ -130,6 +137,7 @@ class _Family:
     def look(self) -> dict[int, Process]:
         """The family's processes that have not ended, by pid."""
         there = _table(self._strangers)
+        there = {pid: it for pid, it in there.items() if it.session != self._spared_session}
         self._ours.update(pid for pid in there if pid not in self._ours and self._is_marked(pid))
         members: dict[int, Process] = {}
         while relatives := [

@@ -9,6 +9,8 @@ It reads lines from a pipe whose other end only the controller holds:
     =SEGMENT     this shared memory existed before the run: never remove it
     *SEGMENT     a killed process had this shared memory mapped: remove it
 
+Its arguments are the controller's pid and session, and `--shared-memory` if it is to remove any.
+
 It acts at the end of that input, however the controller died. It is started by path, not as a
 module: it needs little more than the standard library and must be up in a few milliseconds.
 """
@@ -31,13 +33,14 @@ def main() -> None:
     # Import now: the file may be gone by the time the controller exits.
     from weaklink.harness.drivers.live.hosts import process_tree, shared_memory
 
-    cleanup = watch(int(sys.argv[1]))
+    controller, session, *flags = sys.argv[1:]
+    cleanup = watch(int(controller))
     if cleanup.roots:
         try:
-            cleanup.mapped |= process_tree.end(list(cleanup.roots.items()))
+            cleanup.mapped |= process_tree.end(list(cleanup.roots.items()), int(session))
         except TimeoutError:
             pass  # one that the machine does not let go of, even so
-    if leaked := cleanup.mapped - cleanup.preexisting:
+    if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
         undo(cleanup.commands[::-1])

@@ -24,9 +24,9 @@ from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import Channel
 from weaklink.harness.drivers.live.hosts.child_env import (
-    child_environment,
     private_home,
     set_run_variables,
+    start_command,
 )
 from weaklink.harness.drivers.live.hosts.host import (
     GONE,
@@ -37,6 +37,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     Pipe,
     Task,
 )
+from weaklink.harness.drivers.live.hosts.process_tree import MARK
 from weaklink.harness.drivers.live.network.fabric import Fabric
 from weaklink.harness.faults.injection import Roles
 from weaklink.harness.history.node_state import NodeId
@@ -83,9 +84,7 @@ class SimulatedHost(Here):
         else has no network. Raises InfrastructureError."""
         log_command(f"simulated {self.name}", command)
         try:
-            child = await asyncio.create_subprocess_exec(
-                *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=child_environment(command)
-            )
+            child = await start_command(command, stdin=PIPE, stdout=PIPE, stderr=PIPE)
         except OSError as error:
             raise InfrastructureError(
                 f"{self.name}: {command[0]}: {error.strerror}",
@@ -128,7 +127,8 @@ class SimulatedHosts:
     token = ""
 
     def __init__(self, names: Sequence[NodeId], folder: Path) -> None:
-        set_run_variables(private_home(os.environ["TMPDIR"]))  # the simulator provides TMPDIR
+        # The simulator provides both variables.
+        set_run_variables({**private_home(os.environ["TMPDIR"]), MARK: os.environ[MARK]})
         self.own: Host = SimulatedHost(CLIENTS, folder)
         self.of: Mapping[NodeId, Host] = {name: SimulatedHost(name, folder) for name in names}
 

@@ -1,0 +1,26 @@
+"""Keep text that comes from outside a plan, such as a variable's value, from being a template.
+
+A string may pass through several template languages: `{order.id}`, `{1..5}`, `{node}`. A guard
+character after the brace hides it from all of them. The last one to fill in the string removes it.
+"""
+
+from __future__ import annotations
+
+import re
+
+_GUARDED = "{\N{MEDIUM LEFT CURLY BRACKET ORNAMENT}"
+_PLACEHOLDER_START = re.compile(r"\{(?=[\w.|=:-]+\})")
+
+
+def protect_braces(text: str) -> str:
+    """Guard each brace that could start a placeholder."""
+    return _PLACEHOLDER_START.sub(_GUARDED, text)
+
+
+def restore_braces(text: str) -> str:
+    """Undo `protect_braces`.
+
+    >>> restore_braces(protect_braces("a{node}{{b}}"))
+    'a{node}{{b}}'
+    """
+    return text.replace(_GUARDED, "{")

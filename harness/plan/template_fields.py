@@ -1,0 +1,47 @@
+"""The fields of a plan that are templates. Values of variables must stay literal in them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.plan.yaml_source import Tree, expand_in_template
+
+_REQUEST = "(get|put|post|patch|delete|json|text|headers|value_path|capture|sql|redis|run)"
+_REQUEST_FIELD = re.compile(
+    rf"\.workload\.operations\.[^.]+\.({_REQUEST}|expect)\b"
+    rf"|\.properties\.\d+\.(always|eventually)\.{_REQUEST}\b"
+)
+_PROGRAM_FIELD = re.compile(
+    r"(\.system|\.nemesis\.\d+\.to)(\.services\.[^.]+)?\."
+    r"(command|files|environment|peer_format|join|post_start|backup|restore|healthcheck|role|dump"
+    r"|url|client(?!\.sql\.setup\b|\.text\..*\.(not_found_on|fail_on)\b))\b"
+)
+
+
+def protect_variables(tree: Tree, environ: Mapping[str, str], *, has_programs: bool) -> None:
+    """Protect the braces that variables brought into the plan's templates.
+
+    Args:
+        tree: The plan, with current key names. It is changed in place.
+        environ: The values with which its variables were expanded.
+        has_programs: Whether the system is a program or services. The options of other systems
+            are not templates.
+    """
+    for node in _templates(tree, "", has_programs):
+        protected = expand_in_template(node.written, environ)
+        if restore_braces(protected) == node.value:
+            node.value = protected
+
+
+def _templates(tree: Tree, field: str, has_programs: bool) -> Iterator[Tree]:
+    if tree.written:
+        if _REQUEST_FIELD.match(field) or (has_programs and _PROGRAM_FIELD.match(field)):
+            yield tree
+        return
+    fault, command = tree.child("fault"), tree.child("command")
+    if field.startswith(".nemesis") and fault and fault.value == "exec" and command:
+        yield from (word for _, word in command.children() if word.written)
+    for key, child in tree.children():
+        yield from _templates(child, f"{field}.{key}", has_programs)

@@ -1,0 +1,45 @@
+"""`report` keeps the user's files in a run directory, and `check` ignores no option."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
+from weaklink.harness.cli.main import main
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Path:
+    return shutil.copytree(ROOT / "tests/data/run_of_5af1fd2", tmp_path / "run")
+
+
+@pytest.mark.parametrize(
+    "name", ["report.html", "brief.md", "brief.json", "rate.svg", "anomalies/1.png"]
+)
+def test_report_does_not_replace_a_file_of_the_user(run: Path, name: str) -> None:
+    (run / name).parent.mkdir(exist_ok=True)
+    (run / name).write_text("mine")
+    assert main(["report", str(run)]) == EXIT_USAGE
+    assert (run / name).read_text() == "mine"
+
+
+def test_report_replaces_its_own_files_in_a_copy_of_a_failed_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    plan = ROOT / "plans/demo/demo-zookeeper.yaml"
+    main(["run", str(plan), "--driver=sim", "--time-limit=4s", "--set=expect.linearizable=valid"])
+    copy = shutil.copytree("results/latest", tmp_path / "copy")
+    assert (copy / "brief.md").exists() and any(copy.glob("anomalies/*.html"))
+    assert main(["report", str(copy)]) == EXIT_OK
+
+
+@pytest.mark.parametrize(
+    "option", ["--pictures=out", "--unique", "--bound-versions=0", "--jobs=1", "--memory-limit=1GB"]
+)
+def test_check_of_a_run_rejects_options_that_need_a_model(run: Path, option: str) -> None:
+    assert main(["check", str(run), option]) == EXIT_USAGE
