@@ -64,12 +64,12 @@ nemesis: [{fault: packet, targets: all, loss: 0.1, at: 0s, duration: 4s}]
 """,
 }
 EVERY_PLAN = "time_limit: 5s\nconcurrency: 10\nrate: 100\n"
-BUGS = {  # and how each shows
-    "abort-forgotten": "ended in one chain with abort",
-    "two-configs-one-epoch": "two layouts",
+BUGS = {  # Each with a part of its signature.
+    "abort-forgotten": "craq-transaction-atomicity",
+    "two-configs-one-epoch": "craq-layout-conflict",
     "bound-ignored": "bounded-staleness",
-    "ack-skips": "the logs of a chain differ",
-    "move-forgets-requests": "requests handed over",
+    "ack-skips": "craq-log-divergence",
+    "move-forgets-requests": "craq-migration-mismatch",
 }
 STAY, MENDED, LATE = [*BUGS][:3], "ack-skips", "move-forgets-requests"
 NIGHTS = ([*STAY, MENDED], STAY, [*STAY, LATE])

@@ -33,7 +33,7 @@ def talkers(mood: str) -> dict[str, Any]:
             "logs": {"forbid": ["data inconsistency"]},
             "timeout": "20s",
         },
-        "node-crashes": 2,
+        "nodes": 2,
         "workload": {"operations": {"ask": {"get": "/"}}},
         "nemesis": [
             {"fault": "kill", "targets": "n2", "at": at, "duration": "100ms"} for at in (2, 4)
@@ -91,7 +91,7 @@ def test_a_program_for_maelstrom_is_heard_too(tmp_path: Path) -> None:
         "system": system,
         "workload": "echo",
         "driver": "live",
-        "node-crashes": 1,
+        "nodes": 1,
         "time_limit": "1s",
     }
     run = weaklink.run(plan, "rate=50", results=tmp_path)

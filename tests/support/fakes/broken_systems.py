@@ -7,13 +7,13 @@ outside; the others are bugs of the registers' own requests, and of forgetting e
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from inspect import signature
 from typing import Any
 
 from weaklink.bugs.craq import VARIANTS as CRAQ
 from weaklink.bugs.raft import VARIANTS as RAFT
 from weaklink.bugs.zookeeper import VARIANTS as ZOOKEEPER
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.state_machine import Core, Effect, Persist
 from weaklink.harness.contracts.system import for_plans
 from weaklink.harness.history.node_state import NodeId
@@ -41,11 +41,10 @@ def blind(plain: type[Any], change: Callable[[Any], Any]) -> Factory:
 
     @for_plans
     def make(nodes: int = 3, **options: Any) -> Any:
-        system = change(plain(nodes, **options))
+        system = change(plain(nodes, convert_options(options_type(plain), options)))
         system.invariants = Blind
         return system
 
-    make.__signature__ = signature(plain)  # type: ignore[attr-defined]
     return make
 
 
