@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.programs import client_options, option_errors
+from tests.support.builders.programs import client_options, make_program, option_errors
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.client_config import client_factory
@@ -131,4 +131,7 @@ def test_a_size_is_that_of_the_data_that_follows(send: str, words: Any, sent: st
     ],
 )
 def test_error_has_the_path_of_its_option(requests: Any, path: str, code: str) -> None:
-    assert option_errors(lambda: client_options(text=requests)) == [(path, code)]
+    errors = option_errors(
+        lambda: make_program(command=["server", "{client}"], client={"text": requests})
+    )
+    assert errors == [(f"client.{path}", code)]
