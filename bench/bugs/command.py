@@ -167,9 +167,9 @@ class Job(Struct, frozen=True):
 def _plans_of(system: str) -> tuple[str, ...]:
     """The names of all bundled plans of a system, recipes' too."""
     paths = plan_loader.of_system(system, [plan_loader.BUNDLED])
-    return tuple(
-        sorted(str(path.relative_to(plan_loader.BUNDLED).with_suffix("")) for path in paths)
-    )
+    names = (path.relative_to(plan_loader.BUNDLED).with_suffix("") for path in paths)
+    # Variants name their plans without the first directory: "raft-kv", "recipes/counter".
+    return tuple(sorted("/".join(name.parts[1:]) for name in names))
 
 
 def _all_of(system: str, plans: Sequence[str]) -> dict[str, Planted]:

@@ -197,7 +197,7 @@ def test_log_of_a_node_that_cannot_start_is_quoted(
     from weaklink.systems.external import etcd
 
     def launch(self: Any, me: Any, places: Any, folder: str) -> Any:
-        return etcd.Launch(("etcd", "--no-such-flag"))
+        return etcd.LaunchSpec(("etcd", "--no-such-flag"))
 
     monkeypatch.setattr(etcd.Etcd, "launch", launch)
     with pytest.raises(

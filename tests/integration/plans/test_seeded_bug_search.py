@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.bugs import command, hunts
+from weaklink.bugs.command import _all_of, _plans_of
 from weaklink.bugs.hunts import FEW, MANY, Ledger, Trial, hunt, tally
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
@@ -18,6 +19,7 @@ from weaklink.harness.contracts.state_machine import Core
 from weaklink.harness.plan.schema import Named, Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.seeded_bugs import workload_bugs
 from weaklink.systems.toy import Toy
 
 
@@ -130,3 +132,8 @@ class Crashing(Toy):
 
     def node(self, me: str, rng: Random) -> Core:
         return Broken()  # type: ignore[return-value]
+
+
+def test_search_for_zookeeper_bugs_includes_every_recipe_bug() -> None:
+    searched = _all_of("zookeeper", _plans_of("zookeeper"))
+    assert workload_bugs() and workload_bugs().keys() <= searched.keys()
