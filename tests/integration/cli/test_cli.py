@@ -227,7 +227,7 @@ NAMES = {
     "nemesis: partitio": "1 nemesis unknown-name",
     "nemesis:\n  fault: kill\n  targts: one": "3 nemesis.targts unknown-key",
     "nemesis: [{fault: kill, targts: one}]": "1 nemesis.0.targts unknown-key",
-    "nemesis: [{fault: kill, targets: [n1, n9]}]": "1 nemesis.0.targets unknown-name",
+    "nemesis: [{fault: kill, targets: [n1, n9]}]": "1 nemesis.0.targets.1 unknown-name",
     "checkers: [stat]": "1 checkers.0 unknown-name",
     "checkers: stat": "1 checkers unknown-name",
     "driver_options: {latencyy: 1ms}": "1 driver_options.latencyy unknown-key",
