@@ -122,12 +122,14 @@ class ScheduleOptions(Options):
 
     def find_errors(self) -> Iterator[OptionError]:
         given = {key for key in SCHEDULE_KEYS if getattr(self, key) is not UNSET}
+        conflicting = set()
         for key, other in _EXCLUSIVE:
             if {key, other} <= given:
+                conflicting.add(key)
                 message = f"cannot be combined with `{other}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
         for key, alternatives in _REQUIRES.items():
-            if key in given and given.isdisjoint(alternatives):
+            if key in given - conflicting and given.isdisjoint(alternatives):
                 message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
         for name in self.trigger_names():
