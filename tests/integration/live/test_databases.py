@@ -83,10 +83,14 @@ def changed(plan: Plan, **fields: Any) -> Plan:
 
 
 def with_database(monkeypatch: pytest.MonkeyPatch, **attributes: Any) -> None:
+    """Replace the example adapter with a subclass that has these attributes.
+
+    Patching the class itself would leak into other tests, because `isinstance` caches which
+    protocols a class implements.
+    """
     import tiny
 
-    for name, value in attributes.items():
-        monkeypatch.setattr(tiny.Tiny, name, value, raising=False)
+    monkeypatch.setattr(tiny, "Tiny", type("Tiny", (tiny.Tiny,), attributes))
 
 
 @pytest.mark.live
