@@ -172,6 +172,8 @@ def serve(do: Callable[[Any], Any], pipe: Any, idle: float | None = None) -> Non
         raise KeyboardInterrupt
 
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)  # Nodes would inherit SIG_IGN.
     signal.signal(signal.SIGTERM, stop)
     Thread(target=_outlive_nobody, daemon=True).start()
     try:

@@ -57,7 +57,7 @@ class LiveDriver:
     supported_actions = ACTIONS
 
     def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
-        """Run one test. SIGINT and SIGTERM end it with KeyboardInterrupt, once all is reaped;
+        """Run one test. A stop signal ends it with KeyboardInterrupt, once all is reaped;
         what `steps` has recorded stays. Raises InfrastructureError where the cluster cannot be
         started, UserError for an option that is not right."""
         allow_files(len(everyone(setup.system)) * FILES_OF_A_NODE + FILES)
@@ -243,6 +243,10 @@ def _run(loop: asyncio.AbstractEventLoop, run: _Run, isolated: Path | None) -> E
             ending = ended.result()
         except (asyncio.CancelledError, CancelledError):
             raise KeyboardInterrupt from None
+        except BaseException:
+            if not ended.done():  # raised in this thread, by the handler of another signal
+                interrupt()
+            raise
         finally:
             thread.join()
     if signalled:
@@ -252,11 +256,13 @@ def _run(loop: asyncio.AbstractEventLoop, run: _Run, isolated: Path | None) -> E
 
 @contextlib.contextmanager
 def _signals(interrupt: Callable[..., None]) -> Iterator[None]:
-    """Ctrl-C and SIGTERM interrupt the run. Only the main thread may ask for that."""
+    """Call `interrupt` on SIGINT, SIGTERM and SIGHUP, if this is the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    numbers = (signal.SIGINT, signal.SIGTERM)
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it
+        numbers.append(signal.SIGHUP)
     before = [signal.signal(number, interrupt) for number in numbers]
     try:
         yield

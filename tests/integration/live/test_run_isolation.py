@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 import yaml
 
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_USAGE
+from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_STOPPED, EXIT_USAGE
 from weaklink.harness.drivers.live.hosts import shared_memory, unshare
 from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
 
@@ -368,3 +368,41 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
     assert seen == {**dict.fromkeys(places, value), "default": "api1/set"}, done.stderr
     saved = [path.read_bytes() for path in Path("results").rglob("*") if path.is_file()]
     assert not any(b"Sekr3t" in it for it in (*saved, done.stdout.encode(), done.stderr.encode()))
+
+
+@pytest.mark.parametrize(
+    ("place", "number"),
+    [
+        ("fault", signal.SIGINT),
+        ("fault", signal.SIGHUP),
+        ("post_start", signal.SIGTERM),
+        ("oneshot", signal.SIGTERM),
+        ("client", signal.SIGTERM),
+        ("property", signal.SIGTERM),
+    ],
+)
+def test_a_signal_stops_a_live_run_during_a_long_command(place: str, number: int) -> None:
+    duration = f"600.{uuid.uuid4().int % 10**9}"
+    # The daemon keeps the command's output open after the command has been killed.
+    command = ["sh", "-c", f"setsid sleep {duration} & sleep {duration}"]
+    plans: dict[str, dict[str, Any]] = {
+        "fault": {"nemesis": [{"fault": "exec", "command": command, "at": "0s", "timeout": "1h"}]},
+        "post_start": {"service": {"post_start": command, "startup_timeout": "1h"}},
+        "oneshot": {"others": {"job": {"command": command, "oneshot": True}}},
+        "client": {"workload": {"operations": {"call": {"run": command}}}},
+        "property": {"properties": [{"name": "p", "always": {"run": command}}]},
+    }
+    write_plan(time_limit="1h", concurrency=1, **plans[place])
+    with subprocess.Popen(
+        [*WEAKLINK, "run", "plan.yaml", "--driver", "live"],
+        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
+    ) as controller:
+        try:
+            wait_until(lambda: len(sleepers(duration)) >= 2 or controller.poll() is not None)
+            controller.send_signal(number)
+            assert controller.wait(60) == EXIT_STOPPED
+            assert not sleepers(duration)
+        finally:
+            controller.kill()
+            for pid in sleepers(duration):
+                os.kill(pid, signal.SIGKILL)

@@ -50,6 +50,7 @@ T = TypeVar("T")
 
 TOKEN = "WEAKLINK_RUN"  # in every process's environment: which run it belongs to
 LOOK_EVERY = 0.02  # seconds between looks at a process, where the machine sets no event for its end
+ABORT_POLL = 0.1  # seconds between checks whether a running command has been aborted
 REAPER_AGAIN = 0.1  # seconds, at least, between one reaper and the next
 
 
@@ -66,7 +67,7 @@ class LocalHost(Here):
         self._folder = folder
         self._reaper = reaper
         self._started: list[LocalRunning] = []
-        self._commands: set[asyncio.Future[CommandResult]] = set()
+        self._commands: dict[asyncio.Future[CommandResult], threading.Event] = {}
         self._to_undo: list[list[str]] = []
         self._closed = False
 
@@ -133,13 +134,16 @@ class LocalHost(Here):
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
     ) -> CommandResult:
-        """Run a short command to its end. Raises InfrastructureError."""
-        work = asyncio.ensure_future(asyncio.to_thread(self._run, command, input, limit))
-        self._commands.add(work)
-        work.add_done_callback(self._commands.discard)
+        """Run a command until it ends or the host is closed. Raises InfrastructureError."""
+        abort = threading.Event()
+        work = asyncio.ensure_future(asyncio.to_thread(self._run, command, input, limit, abort))
+        self._commands[work] = abort
+        work.add_done_callback(self._commands.pop)
         return await asyncio.shield(work)  # a cancelled one is still awaited, by `close`
 
-    def _run(self, command: Sequence[str], input: bytes, limit: float) -> CommandResult:
+    def _run(
+        self, command: Sequence[str], input: bytes, limit: float, abort: threading.Event
+    ) -> CommandResult:
         """Run a command, which ends with the controller."""
         environment = self._reaper.environment | modules(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
@@ -167,7 +171,7 @@ class LocalHost(Here):
         self._reaper.watch((process.pid, ""))
         with process:
             try:
-                out, err = process.communicate(input, timeout=limit)
+                out, err = _communicate(process, input, limit, abort)
             except subprocess.TimeoutExpired:
                 os.killpg(process.pid, signal.SIGKILL)
                 text = " ".join(command)
@@ -190,6 +194,8 @@ class LocalHost(Here):
     async def close(self) -> None:
         """End every process that was started here, in whatever state it is."""
         self._closed = True
+        for abort in self._commands.values():
+            abort.set()
         await asyncio.gather(*self._commands, return_exceptions=True)
         started, self._started = self._started, []
         if started:
@@ -201,6 +207,30 @@ class LocalHost(Here):
             with contextlib.suppress(InfrastructureError):
                 await self.run(command, limit=STOP_LIMIT)
             self._reaper.undone(command)
+
+
+def _communicate(
+    process: subprocess.Popen[bytes], input: bytes, limit: float, abort: threading.Event
+) -> tuple[bytes, bytes]:
+    """Return the output of a command. If `abort` is set, kill the command and return no output.
+
+    Killing alone would not end the wait, because a daemon may hold the command's pipes open.
+
+    Raises:
+        subprocess.TimeoutExpired: After `limit` seconds.
+    """
+    if input:  # Writing cannot be resumed. Only Weaklink's own, short commands have input.
+        return process.communicate(input, timeout=limit)
+    deadline = time.monotonic() + limit
+    while not abort.is_set():
+        try:
+            return process.communicate(timeout=min(ABORT_POLL, deadline - time.monotonic()))
+        except subprocess.TimeoutExpired:
+            if time.monotonic() >= deadline:
+                raise
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    return b"", b""
 
 
 class LocalHosts:
