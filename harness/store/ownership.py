@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -25,7 +27,7 @@ _RESULTS_FILES = {
     "runs.html": INDEX_PAGE,
     "failures.json": FAILURE_DATABASE,
 }
-_MARKER = ".weaklink"
+_MANIFEST = ".weaklink"
 
 # A report's signatures come after its headline, which may be long.
 _REPORT_HEAD_BYTES = 1 << 16
@@ -39,6 +41,7 @@ _REPORT_FILES = {
     **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg", "messages.svg"), _PLOT),
     "anomalies/*.html": _PAGE,
     "anomalies/*.svg": _PLOT,
+    "anomalies/*.png": re.compile(rb"tEXtSoftware\0Matplotlib"),
 }
 
 
@@ -101,19 +104,43 @@ def check_run_link(link: Path) -> None:
         raise _refusal(link)
 
 
-def claim_directory(directory: Path, subdirectory: str) -> None:
-    """Mark a user-chosen directory as one whose `subdirectory` Weaklink may empty and rewrite.
+@contextmanager
+def replacing_files(directory: Path, patterns: Sequence[str]) -> Iterator[None]:
+    """Let the block replace and delete the files that match `patterns` in a user-chosen directory.
+
+    A manifest in the directory records the name and checksum of each file that the block leaves.
 
     Raises:
-        ForeignFileError: If the directory is not marked yet and the subdirectory has contents.
+        ForeignFileError: If a matching file is not in the manifest, or has been changed.
         OSError: If the directory cannot be written.
     """
-    if os.path.lexists(directory / _MARKER):
-        return
-    if any((directory / subdirectory).glob("*")):
-        raise _refusal(directory / subdirectory)
+
+    def list_files() -> dict[bytes, Path]:
+        paths = sorted(path for pattern in patterns for path in directory.glob(pattern))
+        return {_manifest_entry(directory, path): path for path in paths}
+
+    manifest = directory / _MANIFEST
+    if manifest.is_symlink():
+        raise _refusal(manifest)
+    check_replaceable(manifest, re.compile(rb"\A[0-9a-f]{64} "))
+    recorded = manifest.read_bytes().splitlines() if manifest.exists() else []
+    for entry, path in list_files().items():
+        if entry not in recorded:
+            raise _refusal(path)
     directory.mkdir(parents=True, exist_ok=True)
-    (directory / _MARKER).touch()
+    manifest.touch()
+    try:
+        yield
+    finally:
+        manifest.write_bytes(b"\n".join(list_files()))
+
+
+def _manifest_entry(directory: Path, path: Path) -> bytes:
+    from hashlib import sha256
+
+    if path.is_symlink() or not path.is_file():
+        raise _refusal(path)
+    return os.fsencode(f"{sha256(path.read_bytes()).hexdigest()} {path.relative_to(directory)}")
 
 
 def _refusal(path: Path) -> ForeignFileError:

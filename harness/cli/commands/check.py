@@ -36,7 +36,7 @@ from weaklink.harness.history.op import OK
 from weaklink.harness.report.ascii_timeline import lines, summary
 from weaklink.harness.runner.plan_loader import duration_of, run_folder
 from weaklink.harness.runner.process_pool import cores
-from weaklink.harness.store.ownership import claim_directory
+from weaklink.harness.store.ownership import replacing_files
 from weaklink.harness.store.run_directory import ask_inside, file_name
 
 if TYPE_CHECKING:
@@ -578,11 +578,12 @@ def draw_anomalies(
 
     folder = pictures / name
     ask_inside(pictures, folder, folder / anomaly_index.ANOMALIES)
+    patterns = [f"{anomaly_index.ANOMALIES}/*{suffix}" for suffix in anomaly_index.DRAWN]
+    notes, faults = Notes(), background(history)
     try:
-        claim_directory(folder, anomaly_index.ANOMALIES)
+        with replacing_files(folder, patterns):
+            drawn = anomaly_index.draw(folder, history, {checker: result}, faults, notes)
     except OSError as error:
         raise UserError(f"--pictures: {folder}: {error.strerror or error}") from error
-    notes = Notes()
-    drawn = anomaly_index.draw(folder, history, {checker: result}, background(history), notes)
     files = [file for picture in drawn for file in (picture.file, picture.page) if file is not None]
     return [f"drawn: {file}" for file in files] + notes.lines

@@ -12,7 +12,11 @@ from weaklink.harness.cli import failure_db
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.report import junit
-from weaklink.harness.store.ownership import ForeignFileError, check_results_directory
+from weaklink.harness.store.ownership import (
+    ForeignFileError,
+    check_report_files,
+    check_results_directory,
+)
 from weaklink.harness.store.run_directory import delete, open_run, point
 
 PLAN = {"name": "p", "system": "toy", "workload": "register"}
@@ -81,18 +85,41 @@ def test_a_users_link_is_neither_moved_nor_deleted(tmp_path: Path) -> None:
     assert (tmp_path / "latest").readlink() == Path("unmounted/experiment")
 
 
-def test_check_does_not_delete_a_users_pictures(tmp_path: Path) -> None:
-    history = tmp_path / "h.jsonl"
+def draw_pictures(directory: Path) -> int:
+    history = directory.parent / "h.jsonl"
     history.write_text(
         '{"process": 0, "type": "invoke", "f": "read", "value": null}\n'
         '{"process": 0, "type": "ok", "f": "read", "value": 7}\n'
     )
-    command = ["check", str(history), "--model", "register", "--pictures"]
-    assert [main([*command, str(tmp_path / "new")]) for _ in range(2)] == [1, 1]
-    (drawn,) = (tmp_path / "new").glob("*/anomalies")
+    return main(["check", str(history), "--model", "register", "--pictures", str(directory)])
 
-    mine = tmp_path / "old" / drawn.parent.name / "anomalies" / "mine.png"
-    mine.parent.mkdir(parents=True)
-    mine.write_text("mine")
-    assert main([*command, str(tmp_path / "old")]) == 254
-    assert mine.read_text() == "mine"
+
+def test_check_replaces_its_own_pictures_and_no_others(tmp_path: Path) -> None:
+    pictures = tmp_path / "pictures"
+    assert draw_pictures(pictures) == 1
+    (drawn,) = pictures.glob("*/anomalies/*.svg")
+    original = drawn.read_bytes()
+    users_files = {"mine.png": b"mine", "empty.html": b"", "copy.svg": original}
+    for name, contents in {**users_files, drawn.name: original + b"<!-- edited -->"}.items():
+        mine = drawn.with_name(name)
+        mine.write_bytes(contents)
+        assert draw_pictures(pictures) == 254
+        assert mine.read_bytes() == contents
+        mine.unlink()
+
+    drawn.with_name("notes.txt").write_text("mine")
+    assert draw_pictures(pictures) == 1
+    assert drawn.read_bytes() == original
+    assert drawn.with_name("notes.txt").read_text() == "mine"
+
+    (drawn.parent.parent / ".weaklink").unlink()
+    assert draw_pictures(pictures) == 254
+
+
+def test_report_does_not_take_a_users_png_for_its_thumbnail(tmp_path: Path) -> None:
+    draw_pictures(tmp_path / "pictures")
+    (thumbnail,) = tmp_path.glob("pictures/*/anomalies/*.png")
+    check_report_files(thumbnail.parent.parent)
+    thumbnail.write_text("mine")
+    with pytest.raises(ForeignFileError):
+        check_report_files(thumbnail.parent.parent)
