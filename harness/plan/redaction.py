@@ -7,6 +7,7 @@ import json
 import mmap
 import os
 import re
+import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
@@ -120,6 +121,39 @@ class Secrets:
                     with suppress(OSError):
                         path.unlink()
 
+    def hide_in_names(self, root: Path) -> None:
+        """Replace secrets in the names of the files and directories below `root`, and in the
+        targets of symbolic links. Remove what cannot be renamed. Links are not followed.
+
+        The entries of `root` itself keep their names, by which Weaklink finds them: a password
+        such as "weaklink" must not rename weaklink.log.
+        """
+        pending = _list_directory(root) if self else []
+        while pending:
+            path = pending.pop()
+            try:
+                path = self._rename(root, path)
+                if not path.is_symlink():
+                    pending += _list_directory(path)
+                elif (target := self._hidden(os.readlink(path))) != os.readlink(path):
+                    path.unlink()
+                    path.symlink_to(target)
+            except OSError:
+                shutil.rmtree(path, ignore_errors=True)
+                with suppress(OSError):
+                    path.unlink()
+
+    def _rename(self, root: Path, path: Path) -> Path:
+        # A secret that contains a slash spans several components of the path.
+        name = str(path.relative_to(root))
+        hidden = self.hidden(name)
+        if hidden == name or path.parent == root:
+            return path
+        while os.path.lexists(root / hidden):
+            hidden += "~"
+        os.renames(path, root / hidden)
+        return root / hidden
+
     def _hide_in(self, path: Path) -> None:
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             if path.name != LOG and not self._in_bytes.search(data):  # ours has shortened texts
@@ -132,6 +166,13 @@ class Secrets:
         path.unlink()  # it may have another name outside the run's folder
         path.write_bytes(changed)
         path.chmod(mode)
+
+
+def _list_directory(path: Path) -> list[Path]:
+    try:
+        return sorted(path.iterdir())
+    except OSError:  # not a directory, or not readable
+        return []
 
 
 def _parts(value: str) -> Iterator[str]:

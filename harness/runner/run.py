@@ -190,6 +190,7 @@ def _record(
             test.online.close()
         if folder:
             secrets.hide_in(folder.written_by_others())
+            secrets.hide_in_names(folder.path)
     history = History(recorder.ops, dumps=ending.dumps)
     if folder:
         _save_history(folder, test, history)

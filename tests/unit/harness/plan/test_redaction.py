@@ -25,6 +25,7 @@ print("starting with", sys.argv, repr(token), quote(token), open("app.conf").rea
 print("x" * 235, token, "y" * 500, flush=True)
 with open(sys.argv[2] + "/db", "wb") as file:
     file.write(b"\\0\\1" + token.encode() + b"\\2")
+open(sys.argv[2] + "/key-" + quote(token, ""), "w").close()
 if os.environ["DIES"] == "yes":
     raise SystemExit("cannot log in with " + token)
 
@@ -81,6 +82,7 @@ def test_a_program_that_tells_its_secret_everywhere_leaves_it_nowhere(
     assert "${TOKEN}" in said and "9Xq" not in said
     files = [path for path in Path("results").rglob("*") if path.is_file()]
     assert [path for path in files if b"9Xq" in path.read_bytes() and path.suffix != ".png"] == []
+    assert [path.name for path in Path("results/p").glob("2*/n1/data/key-*")] == ["key-${TOKEN}"]
     (data,) = Path("results/p").glob("2*/n1/data/db")
     assert data.read_bytes() == b"\0\1" + b"*" * len(TOKEN) + b"\2"
     if dies == "no":
@@ -174,3 +176,23 @@ def test_redaction_keeps_the_code_and_field_names_of_an_error() -> None:
     secrets = secrets_of("{command: [app, '${A}', '${B}']}", A="node-crashed", B="log_tail")
     error = ErrorInfo("node-crashed", "node-crashed", {"log_tail": "log_tail"})
     assert secrets.hidden(error) == ErrorInfo("node-crashed", "${A}", {"log_tail": "${B}"})
+
+
+def test_secrets_are_replaced_in_file_names_and_link_targets() -> None:
+    secrets = secrets_of("{command: [app, '${X}', '${Y}']}", X=TOKEN, Y="weaklink")
+    in_url = quote(TOKEN, "")
+    files = [f"run/n1/{TOKEN}/f-{in_url}", f"run/n1/{in_url}", "run/weaklink.log", f"out/{in_url}"]
+    for name in files:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text("kept")
+    Path("run/link").symlink_to(f"n1/{TOKEN}")
+    Path("run/outside").symlink_to("../out")
+
+    secrets.hide_in_names(Path("run"))
+
+    names = {str(path.relative_to("run")) for path in Path("run").rglob("*")}
+    nested = {name for name in names if name.endswith("/f-${X}")}
+    assert len(nested) == 1
+    assert names == {"link", "outside", "weaklink.log", "n1", "n1/${X}", "n1/${X}~"} | nested
+    assert Path("run/link").readlink() == Path("n1/${X}")
+    assert Path("out", in_url).read_text() == "kept"
