@@ -18,13 +18,14 @@ import re
 import sys
 from collections import abc
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from enum import Enum, StrEnum
 from functools import cache, partial
 from types import NoneType, UnionType
 from typing import (
     Annotated,
     Any,
+    ClassVar,
     Literal,
     NamedTuple,
     TypeVar,
@@ -144,8 +145,11 @@ class Options(Struct, metaclass=_KeywordOnly, frozen=True, forbid_unknown_fields
     """Base class of option structs. Subclasses are frozen and keyword-only.
 
     Describe each field in an `Attributes:` section of the docstring; the JSON Schema quotes it.
-    Checks across fields belong in `find_errors`.
+    Checks across fields belong in `find_errors`. If that requires one of several keys, list them in
+    `ALTERNATIVE_KEYS`, so that the JSON Schema requires one too.
     """
+
+    ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = ()
 
     def __post_init__(self) -> None:
         raise_errors(self.find_errors())
@@ -313,6 +317,7 @@ _JSON_TYPES: dict[str, type | tuple[type, ...]] = {
     "array": (list, tuple),
     "object": Mapping,
 }
+_YAML_BOOLEANS = {True: ("yes", "on", "true"), False: ("no", "off", "false")}
 
 
 def _has_json_type(value: object, name: str) -> bool:
@@ -349,8 +354,18 @@ class Shape:
         """Validate and convert written data. Raises OptionErrors."""
         if not self.accepts(data):
             message = f"expected {self.expected}, got {describe_value(data)}"
-            raise OptionError((), message, OptionCode.WRONG_TYPE)
+            raise OptionError((), message + self._quoting_hint(data), OptionCode.WRONG_TYPE)
         return self._convert(data)
+
+    def _quoting_hint(self, data: object) -> str:
+        """Suggest quotes if the data is a boolean whose spelling would be valid as a string."""
+        valid = []
+        for word in _YAML_BOOLEANS[data] if isinstance(data, bool) else ():
+            with suppress(OptionErrors):
+                self.convert(word)
+                valid.append(f'"{word}"')
+        hint = "; YAML reads the unquoted word as a boolean, so write {} in quotes"
+        return hint.format(_join_alternatives(valid)) if valid else ""
 
     def _convert(self, data: Any) -> Any:
         return data
@@ -563,6 +578,11 @@ class OptionField(NamedTuple):
     def is_required(self) -> bool:
         return self.default is NODEFAULT
 
+    @property
+    def is_optional_mapping(self) -> bool:
+        """Whether this mapping is empty by default. Its key may then be written without a value."""
+        return isinstance(self.shape, MappingShape) and self.default == {}
+
 
 class StructShape(Shape):
     """A struct. Its fields are compiled on first use, so a struct may refer to itself."""
@@ -588,17 +608,20 @@ class StructShape(Shape):
     def holds(self, value: object) -> bool:
         return isinstance(value, self.cls)
 
-    def similarity(self, data: Mapping[str, Any]) -> tuple[int, int, int]:
+    def match_tags(self, data: Mapping[str, Any]) -> list[bool]:
+        """Return whether the data has a valid value, for each required choice that it sets."""
+        return [
+            any(data[key] == written for written, _ in option.shape.choices)
+            for key, option in self.fields.items()
+            if key in data and option.is_required and isinstance(option.shape, ChoiceShape)
+        ]
+
+    def similarity(self, data: Mapping[str, Any]) -> tuple[int, ...]:
         """Rank this struct among the members of a union as the one that the user meant."""
-        fields = self.fields
-        required = {key: option.shape for key, option in fields.items() if option.is_required}
-        tags = [(it, data[k]) for k, it in required.items() if k in data]
-        wrong_tags = sum(
-            isinstance(shape, ChoiceShape) and all(tag != it for it, _ in shape.choices)
-            for shape, tag in tags
-        )
-        missing = len(required) - len(tags)
-        return len(tags) - 2 * wrong_tags, sum(key in fields for key in data), -missing
+        fields, wrong_tags = self.fields, self.match_tags(data).count(False)
+        is_given = [key in data for key, option in fields.items() if option.is_required]
+        known = sum(key in fields for key in data)
+        return sum(is_given) - wrong_tags, known, -wrong_tags, -is_given.count(False)
 
     def convert_fields(self, data: Mapping[str, Any]) -> tuple[dict[str, Any], list[OptionError]]:
         """Return the valid fields by attribute name, and the errors of the others."""
@@ -606,6 +629,8 @@ class StructShape(Shape):
         values, errors = dict[str, Any](), list[OptionError]()
         for key, value in data.items():
             if key in fields:
+                if value is None and fields[key].is_optional_mapping:
+                    continue
                 try:
                     values[fields[key].name] = fields[key].shape.convert(value)
                 except OptionErrors as error:
@@ -691,7 +716,12 @@ class UnionShape(Shape):
         failures: Sequence[tuple[StructShape, OptionErrors]], data: Mapping[str, Any]
     ) -> OptionErrors:
         """Return the errors of the struct that the data resembles most."""
-        _, error = max(failures, key=lambda failure: failure[0].similarity(data))
+        # A wrong tag rules out a member only if the tag is right for another member.
+        has_tag = any(True in shape.match_tags(data) for shape, _ in failures)
+        _, error = max(
+            failures,
+            key=lambda it: (has_tag and all(it[0].match_tags(data)), it[0].similarity(data)),
+        )
         required = [[k for k, it in s.fields.items() if it.is_required] for s, _ in failures]
         known = {key for shape, _ in failures for key in shape.fields}
         selecting = {key for keys in required for key in keys} if all(required) else known

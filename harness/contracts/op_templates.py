@@ -104,20 +104,31 @@ def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]
     """Parse the templates of a workload's operations.
 
     Raises:
-        OptionErrors: If an operation refers to an unknown operation or field, or if every
-            operation depends on another one.
+        OptionErrors: If an operation refers to an unknown operation or field, if a range is
+            reversed, or if every operation depends on another one.
     """
     templates = {name: _parse_operation(name, it) for name, it in options.operations.items()}
     raise_errors(
         error
         for name, template in templates.items()
-        for reference in filter(is_earlier, template.draws.values())
-        for error in check_reference(("operations", name), reference, templates)
+        for expression in template.draws.values()
+        for error in _check_expression(("operations", name), expression, templates)
     )
     if all(template.sources for template in templates.values()):
         message = "every operation uses a value of another one, so none can run first"
         raise OptionError(("operations",), message, OptionCode.CONFLICT)
     return templates
+
+
+def _check_expression(
+    path: tuple[str | int, ...], expression: str, templates: Mapping[str, OperationTemplate]
+) -> Iterator[OptionError]:
+    first, is_range, last = expression.partition("..")
+    if is_range and int(first) > int(last):
+        message = f"the range {{{expression}}} is empty; write {{{last}..{first}}}"
+        yield OptionError(path, message, OptionCode.OUT_OF_RANGE)
+    elif is_earlier(expression):
+        yield from check_reference(path, expression, templates)
 
 
 def check_reference(

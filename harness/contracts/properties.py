@@ -84,10 +84,15 @@ class ExpectRange(Options):
         max: The highest allowed value.
     """
 
+    ALTERNATIVE_KEYS = ("min", "max")
+
     min: int | float | UnsetType = UNSET
     max: int | float | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        if self.min is UNSET and self.max is UNSET:
+            message = "a range needs `min` or `max`; to expect an empty mapping, write {equals: {}}"
+            yield OptionError((), message, OptionCode.MISSING_KEY)
         if self.min is not UNSET and self.max is not UNSET and self.min > self.max:
             yield OptionError(("min",), "must not be greater than `max`", OptionCode.CONFLICT)
 
@@ -100,7 +105,7 @@ class ExpectRange(Options):
     def describe(self) -> str:
         """Describe the range for a message."""
         bounds = (("at least", self.min), ("at most", self.max))
-        return " and ".join(f"{word} {it}" for word, it in bounds if it is not UNSET) or "a number"
+        return " and ".join(f"{word} {it}" for word, it in bounds if it is not UNSET)
 
 
 class ExpectEach(Options):
@@ -172,13 +177,15 @@ class PropertyOptions(Options):
         python: A `module:function` that takes the history and describes a violation, if any.
     """
 
+    ALTERNATIVE_KEYS = tuple(kind.value for kind in PropertyKind)
+
     name: Annotated[str, Meta(min_length=1)]
     always: PropertyQuery | None = None
     eventually: PropertyQuery | None = None
     python: str | None = None
 
     def find_errors(self) -> Iterator[OptionError]:
-        yield from check_one_of(self, tuple(PropertyKind))
+        yield from check_one_of(self)
         if self.python and not is_own(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
 

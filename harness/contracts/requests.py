@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 from msgspec import UNSET, Meta, UnsetType, field
 
@@ -53,6 +53,8 @@ class HttpRequest(Options):
         node: Send the request to this node instead of the client's own node.
     """
 
+    ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = HTTP_METHODS
+
     get: UrlPath = ""
     put: UrlPath = ""
     post: UrlPath = ""
@@ -69,7 +71,7 @@ class HttpRequest(Options):
     node: str = ""
 
     def find_errors(self) -> Iterator[OptionError]:
-        yield from check_one_of(self, HTTP_METHODS)
+        yield from check_one_of(self)
 
     @property
     def method(self) -> str:
@@ -92,13 +94,12 @@ class ServiceRequest(HttpRequest):
         run: A command that runs on the machine of the controller.
     """
 
+    ALTERNATIVE_KEYS = (*HTTP_METHODS, "sql", "redis", "run")
+
     service: str = ""
     sql: Annotated[str | list[str], _NOT_EMPTY] = ""
     redis: Annotated[list[Any], _NOT_EMPTY] = field(default_factory=list)
     run: Annotated[Command, _NOT_EMPTY] = field(default_factory=list)
-
-    def find_errors(self) -> Iterator[OptionError]:
-        yield from check_one_of(self, (*HTTP_METHODS, "sql", "redis", "run"))
 
     @property
     def kind(self) -> RequestKind:
@@ -110,8 +111,9 @@ class ServiceRequest(HttpRequest):
         return RequestKind.RUN if self.run else RequestKind.HTTP
 
 
-def check_one_of(options: Options, keys: tuple[str, ...]) -> Iterator[OptionError]:
-    """Yield an error unless exactly one of these options is set."""
+def check_one_of(options: Options) -> Iterator[OptionError]:
+    """Yield an error unless exactly one of the struct's `ALTERNATIVE_KEYS` is set."""
+    keys = options.ALTERNATIVE_KEYS
     given = [key for key in keys if getattr(options, key)]
     if len(given) != 1:
         message = f"expected one of {', '.join(keys)}; got {' and '.join(given) or 'none'}"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.op_templates import COUNT
 from weaklink.harness.contracts.properties import FIELD_REFERENCE, similar_keyword
 from weaklink.harness.contracts.requests import HTTP_METHODS
@@ -82,15 +83,24 @@ def _name_property(entry: Tree) -> str | None:
             return None
         _merge_override(entry, entry.value.pop(name.value))
     else:
-        if len(entry.value) != 1:
+        if not _is_keyed_by_sentence(entry):
+            if name is None and (entry.path or ())[:1] == ("promises",):
+                message = "expected one sentence with `always`, `in the end` or `python` indented"
+                raise OptionError((), f"{message} under it, or a property with a `name`")
             return None
         ((sentence, body),) = entry.value.items()
-        if not isinstance(body.value, dict):
-            return None
-        if sentence in _PROPERTY_KINDS and not body.value.keys() & _PROPERTY_KINDS:
-            return None  # The current form, without its name.
         entry.value = {"name": Tree(sentence, body.place, path=body.path), **body.value}
     return "a sentence as the key of a property is deprecated; use `name: ...`"
+
+
+def _is_keyed_by_sentence(entry: Tree) -> bool:
+    if len(entry.value) != 1:
+        return False
+    ((key, body),) = entry.value.items()
+    # A lone `always: {sql: ...}` is the current form without its name.
+    return isinstance(body.value, dict) and (
+        key not in _PROPERTY_KINDS or not _PROPERTY_KINDS.isdisjoint(body.value)
+    )
 
 
 def _merge_override(target: Tree, override: Tree) -> None:
@@ -104,8 +114,9 @@ def _merge_override(target: Tree, override: Tree) -> None:
 
 def _quote_literal(finds: Tree) -> str | None:
     """Wrap a `finds` value in `equals` if `expect` would give it a different meaning."""
-    is_mapping = isinstance(finds.value, dict) and not finds.value.keys() <= _BOUNDS.keys()
-    if not is_mapping and not similar_keyword(finds.value):
+    is_mapping = isinstance(finds.value, dict)
+    is_range = is_mapping and finds.value and finds.value.keys() <= _BOUNDS.keys()
+    if is_range or not (is_mapping or similar_keyword(finds.value)):
         return None
     _wrap(finds, "equals")
     return "write this value as `expect: {equals: ...}`"

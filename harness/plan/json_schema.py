@@ -14,6 +14,7 @@ from weaklink.harness.base.options import (
     ConstrainedShape,
     ListShape,
     MappingShape,
+    Options,
     PrimitiveShape,
     ScalarShape,
     Shape,
@@ -32,6 +33,7 @@ _BOUNDS = {
     "lt": "exclusiveMaximum",
     "multiple_of": "multipleOf",
 }
+_HAS_VALUE: JsonSchema = {"not": {"enum": [None, "", [], {}]}}
 _LENGTHS = {"string": "Length", "array": "Items", "object": "Properties"}
 
 
@@ -87,11 +89,15 @@ class SchemaBuilder:
                 default = option.shape.dump(option.default)
                 notes["default"] = default if isinstance(default, (int, float, str)) else None
             properties[key] = annotate(self.build(option.shape), notes)
+            if option.is_optional_mapping:
+                properties[key]["type"] = ["object", "null"]
         schema = {"type": "object", "properties": properties, "additionalProperties": False}
         if shape.extra is not None:
             schema["additionalProperties"] = self.build(shape.extra.shape)["additionalProperties"]
         if required := [key for key, option in shape.fields.items() if option.is_required]:
             schema["required"] = required
+        if issubclass(cls, Options) and (keys := cls.ALTERNATIVE_KEYS):
+            schema["anyOf"] = [{"required": [it], "properties": {it: _HAS_VALUE}} for it in keys]
         return annotate(schema, {"description": _summary(cls)})
 
     def _struct_reference(self, shape: StructShape) -> JsonSchema:

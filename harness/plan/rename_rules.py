@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from weaklink.harness.base.errors import SourceLocation, ValidationIssue
-from weaklink.harness.base.options import OptionCode, format_path
+from weaklink.harness.base.options import OptionCode, OptionError, format_path
 from weaklink.harness.contracts.system import is_own
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
@@ -102,7 +102,8 @@ class Rewrite(Rule, frozen=True):
     """A change of structure.
 
     `rewrite` modifies the node at `path` in place and returns the text of the warning, or returns
-    None if the node is already in the current form. It must tolerate values of any type.
+    None if the node is already in the current form. It must tolerate values of any type. It
+    raises OptionError if the node is a malformed instance of the old form.
     """
 
     scope: Scope
@@ -212,8 +213,7 @@ class Renamer:
             elif isinstance(rule, RenamedValue):
                 self._rename_value(node, rule)
             elif isinstance(rule, Rewrite):
-                if message := rule.rewrite(node):
-                    self._warn(node, message)
+                self._rewrite(node, rule)
             elif rule.value is None or node.value == rule.value:
                 del parent.value[key]
                 subject = "this option" if rule.value is None else f"`{rule.value}`"
@@ -222,6 +222,13 @@ class Renamer:
         if isinstance(rule, RenamedKey) and rule.is_setting and settings and prefix is not None:
             if settings.child(prefix + rule.path):
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
+
+    def _rewrite(self, node: Tree, rule: Rewrite) -> None:
+        try:
+            if message := rule.rewrite(node):
+                self._warn(node, message)
+        except OptionError as error:
+            self._fail(node, error.message, error.code)
 
     def _rename_key(
         self, parent: Tree, old: str | int, new: str, convert: Callable[[Any], Any] | None

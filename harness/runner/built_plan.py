@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from weaklink import systems, workloads
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.options import (
     OptionCode,
@@ -170,7 +171,7 @@ class PlanBuilder:
         return services
 
     def _build_workload(self) -> None:
-        if self._may_build(self.plan.workload.name):
+        if self._may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
             build = components.build_workload
             self._workload = self._try(("workload",), build, self.plan, self._nodes)
 
@@ -278,6 +279,15 @@ def _attempt(
         return None, error.errors
     except WeaklinkError as error:
         return None, [OptionError((), str(error))]
+
+
+def _workload_awaits_system(plan: Plan) -> bool:
+    """Return whether the system is unknown, and only particular systems have the workload."""
+    system, workload = plan.system.name, plan.workload.name
+    if is_own(system) or system in systems.REGISTRY or system in systems.DATABASES:
+        return False
+    is_specific = any(workload in factories for factories in workloads.OWN.values())
+    return is_specific and workload not in workloads.REGISTRY
 
 
 def _without_override(plan: Plan, name: str) -> Plan:

@@ -149,7 +149,7 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
     structs = {name: _options_of(system_factory(name)) for name in names}
     logs = {
         "logs": annotate(
-            builder.build(shape_of(Logs)), {"description": "Added to the plan's `logs`."}
+            builder.build(shape_of(Logs | None)), {"description": "Added to the plan's `logs`."}
         )
     }
     return builder.define(

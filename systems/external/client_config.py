@@ -40,6 +40,8 @@ class ClientOptions(Options):
             the path to the leader's name or address in a JSON error response.
     """
 
+    ALTERNATIVE_KEYS = ("http", "redis", "text", "sql", "command")
+
     http: dict[ClientOperation, HttpRequests] | None = None
     redis: dict[ClientOperation, Annotated[list[Any], _NOT_EMPTY]] | None = None
     text: dict[ClientOperation, TextRequests] | None = None
@@ -50,7 +52,7 @@ class ClientOptions(Options):
     follow_redirects: bool | str = False
 
     def find_errors(self) -> Iterator[OptionError]:
-        yield from check_one_of(self, ("http", "redis", "text", "sql", "command"))
+        yield from check_one_of(self)
         if self.command and not self.operations:
             message = "required for a `command` client; for example, [read, write]"
             yield OptionError(("operations",), message, OptionCode.MISSING_KEY)

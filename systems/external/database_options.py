@@ -10,24 +10,41 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
-from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.durations import MS, SECOND, serialize_duration
 from weaklink.harness.base.options import (
     DURATION_PATTERN,
     MAX_COUNT,
     OneOrMany,
     Options,
     OsString,
+    Period,
     PositiveDuration,
+    Scalar,
+    convert_value,
 )
 
 Positive = Annotated[int, Meta(ge=1)]
 NonNegative = Annotated[int, Meta(ge=0)]
 ServerSetting = bool | int | float | str
-# NATS parses this value itself, so it is passed on as written.
-SyncInterval = Annotated[
-    str, Meta(pattern=f"^(always|{DURATION_PATTERN})$", title="always, or a duration such as 2m")
-]
 NATS_DEFAULT_SYNC_INTERVAL = "2m"
+
+
+def _parse_sync_interval(value: str | float) -> str:
+    """Return the text for the configuration file, which NATS parses itself."""
+    if value == "always":
+        return "always"
+    nanos = convert_value(Period, value)
+    return value if isinstance(value, str) else serialize_duration(nanos)
+
+
+_SYNC_INTERVAL_SCHEMA = {
+    "type": ["string", "number"],
+    "pattern": f"^(always|{DURATION_PATTERN})$",
+    "minimum": 0.001,
+}
+SyncInterval = Annotated[
+    str, Scalar("always, or a duration such as 2m", _SYNC_INTERVAL_SCHEMA, _parse_sync_interval)
+]
 
 
 class EtcdOptions(Options):

@@ -454,7 +454,8 @@ def test_every_key_is_in_the_reference() -> None:
     kinds: list[Any] = [ProgramOptions]
     known: set[str] = set()
     while kinds:
-        hints = get_type_hints(kinds.pop())
+        kind = kinds.pop()
+        hints = {name: get_type_hints(kind)[name] for name in kind.__struct_fields__}
         known |= hints.keys()
         kinds += structs_in(hints.values())
     assert known - {"statements"} <= keys

@@ -234,3 +234,36 @@ def test_errors_survive_pickling() -> None:
 def test_every_code_is_documented() -> None:
     page = (ROOT / "docs" / "reference" / "codes.md").read_text()
     assert [code for code in OptionCode if f"`{code}`" not in page] == []
+
+
+@pytest.mark.parametrize(
+    ("annotation", "data", "suggested"),
+    [
+        (Literal["always", "no"], False, ["no"]),
+        (Literal["on", "off"] | None, True, ["on"]),
+        (str, False, ["no", "off", "false"]),
+        (Literal["always", "no"], True, []),
+        (Duration, False, []),
+    ],
+)
+def test_quotes_are_suggested_for_a_string_that_yaml_read_as_a_boolean(
+    annotation: Any, data: bool, suggested: list[str]
+) -> None:
+    with pytest.raises(OptionError) as raised:
+        convert_value(annotation, data)
+    assert raised.value.message.split('"')[1::2] == suggested
+
+
+class Circle(Options):
+    kind: Literal["circle"]
+    radius: int
+
+
+class Square(Options):
+    kind: Literal["square"]
+    side: int
+
+
+def test_valid_tag_selects_the_member_of_a_union() -> None:
+    errors = option_errors(convert_value, Circle | Square, {"kind": "square", "radius": 1})
+    assert errors == [("radius", "unknown-key"), ("side", "missing-key")]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import nullcontext
 from copy import deepcopy
 from functools import cache
 from pathlib import Path
@@ -208,3 +209,32 @@ def test_schema_lists_the_usual_operations_of_a_client() -> None:
     for protocol in ("http", "redis", "text"):
         operations = client["properties"][protocol]["anyOf"][0]
         assert operations["properties"]["cas"] == operations["additionalProperties"]
+
+
+def _with_property(**keys: object) -> dict[str, Any]:
+    return {"properties": [{"name": "it holds", **keys}]}
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_valid"),
+    [
+        ({"system": {"name": "postgres", "logs": None}}, True),
+        ({"system": {"name": "postgres", "settings": None}}, True),
+        ({"system": {"name": "patroni", "dynamic": None}}, True),
+        ({"system": {"name": "postgres", "timeout": None}}, False),
+        ({"system": {"services": {"db": {"postgres": {"settings": None}, "logs": None}}}}, True),
+        ({"system": {**PROGRAM, "client": {"http": None}}}, False),
+        ({"system": {**PROGRAM, "client": {"http": {}}}}, False),
+        ({"system": {"name": "nats", "sync_interval": 5}, "workload": "set"}, True),
+        ({"system": {"name": "nats", "sync_interval": 0}, "workload": "set"}, False),
+        (_with_property(eventually=None), False),
+        (_with_property(eventually=None, always={"sql": "a", "expect": {"min": 0}}), True),
+        (_with_property(always={"sql": "a", "expect": {}}), False),
+        (_with_property(always={"expect": 1}), False),
+    ],
+)
+def test_schema_and_validator_agree(changes: dict[str, Any], is_valid: bool) -> None:
+    plan = {"driver": "live", "system": "postgres", "workload": "append", **changes}
+    assert (schema_errors(plan) == []) == is_valid
+    with nullcontext() if is_valid else pytest.raises(PlanError):
+        load_plan(plan)

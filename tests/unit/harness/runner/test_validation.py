@@ -326,3 +326,63 @@ def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.Mo
     with pytest.raises(PlanError) as raised:
         load_plan(write(RAFT + "nemesis: {fault: kill, wipe: '${W}'}"))
     assert raised.value.issues[0].message.count("${W}") == 1
+
+
+SQL_PLAN = "driver: live\nsystem: postgres\nworkload: {operations: {order: {sql: 'select 1'}}}\n"
+
+
+@pytest.mark.parametrize(
+    ("expect", "path", "code"),
+    [("{}", "expect", "missing-key"), ("{min: 5, max: 1}", "expect.min", "conflict")],
+)
+def test_unbounded_or_reversed_expectation_is_rejected(expect: str, path: str, code: str) -> None:
+    text = f"{SQL_PLAN}properties: [{{name: a, always: {{sql: a, expect: {expect}}}}}]"
+    assert issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
+
+
+def test_empty_finds_is_translated_to_equals() -> None:
+    plan = load_plan(write(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]"))
+    assert plan.properties[0]["always"]["expect"] == {"equals": {}}
+
+
+def test_reversed_range_in_an_operation_is_rejected() -> None:
+    load_plan(write(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
+    for template in ("{5..1}", "{id=-1..-5}"):
+        found = issues(SQL_PLAN.replace("1", template))
+        assert found == [("x.yaml:3", "workload.operations.order", "out-of-range")]
+
+
+@pytest.mark.parametrize("rest", ["", PROPERTY, "nemesis: kill"])
+def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> None:
+    text = SQL_PLAN.replace("postgres", "postgress") + rest
+    assert issues(text) == [("x.yaml:2", "system", "unknown-name")]
+
+
+@pytest.mark.parametrize(
+    ("service", "key"),
+    [
+        ("put: /b, oneshot: ture", "oneshot"),
+        ("put: /b, oneshot: false", "oneshot"),
+        ("sql: a, once: null", "once"),
+        ("command: [a], oneshot: ture", "oneshot"),
+        ("command: [a], oneshot: true, typo: 1", "typo"),
+    ],
+)
+def test_mistake_in_a_oneshot_service_is_one_error(service: str, key: str) -> None:
+    text = SQL_PLAN.replace("postgres", f"{{services: {{db: postgres, job: {{{service}}}}}}}")
+    assert [path for _, path, _ in issues(text)] == [f"system.services.job.{key}"]
+
+
+@pytest.mark.parametrize(
+    "promise",
+    [
+        "it holds:",
+        "it holds: [always]",
+        "it holds:\n  always: {sql: a, finds: 1}",
+        "it holds: {python: 'a:b'}\n  so does this: {python: 'a:c'}",
+        "always: {sql: a, finds: 1}",
+    ],
+)
+def test_malformed_promise_is_one_error(promise: str) -> None:
+    found = issues(f"{SQL_PLAN}promises:\n- {promise}")
+    assert found == [("x.yaml:5", "promises.0", "invalid-value")]
