@@ -14,7 +14,13 @@ from weaklink.harness.contracts.findings import Finding, Scalar
 from weaklink.harness.store.signature import normalize_message
 
 # How a Go, Python or Java program reports a fatal error at the end of its log.
-_FATAL_ERROR = re.compile(r"^ *(?:(panic: .*)|([\w.]*(?:Error|Exception))\b.*\s*\Z)", re.MULTILINE)
+_FATAL_ERROR = re.compile(
+    r"^ *(?:(?P<panic>panic: .*)|(?P<type>[\w.]*(?:Error|Exception))\b.*\s*\Z)", re.MULTILINE
+)
+# The last line of a Python traceback names an exception, whatever its class is called.
+_TRACEBACK_END = re.compile(
+    r'^( *)  File ".*\n(?:\1  .*\n)*\1(?P<type>[\w.<>]+)(?::.*)?\s*\Z', re.MULTILINE
+)
 _SEARCHED_CHARACTERS = 2_000
 
 
@@ -41,12 +47,21 @@ def _identity(error: ErrorInfo) -> dict[str, Scalar]:
     # Weaklink's own functions may be renamed, and their messages reworded.
     if error.code == ErrorCode.INTERNAL_ERROR or is_internal_name(identity["function"]):
         del identity["function"], identity["output"]
-    fatal = _FATAL_ERROR.search(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:])
-    if fatal and not is_internal_name(fatal[2] or ""):
-        identity["output"] = normalize_message(fatal[1] or fatal[2])
+    if fatal := _fatal_error(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:]):
+        identity["output"] = fatal
     if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.
         identity["output"] = normalize_message(error.message)
     return {name: value for name, value in identity.items() if value}
+
+
+def _fatal_error(log: str) -> str:
+    """Return the exception type or Go panic that ends a log, or "" if none or Weaklink's own."""
+    match = _TRACEBACK_END.search(log) or _FATAL_ERROR.search(log)
+    if not match:
+        return ""
+    if not match["type"]:
+        return normalize_message(match["panic"])
+    return "" if is_internal_name(match["type"]) else match["type"]
 
 
 def _service_name(node: str) -> str:

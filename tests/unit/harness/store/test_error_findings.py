@@ -48,6 +48,29 @@ def test_different_failures_have_different_identities(other: ErrorInfo) -> None:
     assert identity(other) != identity(crash())
 
 
+FRAME = '\n    File "app.py", line 3, in save\n      write(page)\n      ^^^^^^^^^^^\n  '
+
+
+@pytest.mark.parametrize(
+    ("log_tail", "expected"),
+    [
+        (FRAME + "Corrupt: page 7", "Corrupt"),
+        (FRAME + "queue.Empty", "queue.Empty"),
+        (FRAME + "StopIteration\n", "StopIteration"),
+        (FRAME + "save.<locals>.Full: 3", "save.<locals>.Full"),
+        (FRAME + "S3Error: denied", "S3Error"),
+        (FRAME + "Corrupt: page 7\n  " + FRAME + "Fatal", "Fatal"),
+        (FRAME + "Corrupt: page 7\n  retrying", None),
+        (FRAME + "weaklink.harness.Stop", None),
+        ("\n  starting\n  INFO: listening", None),
+    ],
+)
+def test_exception_that_ends_a_traceback_identifies_a_crash(
+    log_tail: str, expected: str | None
+) -> None:
+    assert error_finding(crash(log_tail=log_tail)).identity.get("output") == expected
+
+
 def test_invariant_without_a_code_is_identified_by_its_normalized_message() -> None:
     first, second, third = (
         identity(InvariantViolated(text).info)
