@@ -18,8 +18,11 @@ from weaklink.harness.store.run_result import Judged, custom_finding
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 _LOG_TAIL = re.compile(r"; last lines of .*?: ((?:\n  (?:(?!; node | \(all of it: ).)*)*)")
-_PROCESS_CRASH = re.compile(r"node (\S+) ended by itself \((exit code|signal) (\d+)\)")
-_START_FAILURE = re.compile(r"node (\S+) (?:(ended before it was)|not (?:ready|up) in) ")
+_PROCESS_CRASH = re.compile(r"node (\S+) ended by itself(?: \((exit code|signal) (\d+)\))?")
+_START_FAILURE = re.compile(
+    r"node (\S+) (?:(ended before it was|answered \S+ with an error:)"
+    r"|(?:not ready|not up|did not answer \S+) in) "
+)
 _STOP_TIME = re.compile(r"; the run was stopped there, at [\d.]+ s\Z")
 _SIMULATED_CRASH = re.compile(r"(\S+) ended by itself with (\w+) in (\S+), line \d+(?:: (.*))?")
 _SIMULATOR_COMPLAINT = re.compile(
@@ -27,6 +30,15 @@ _SIMULATOR_COMPLAINT = re.compile(
     r"|that its type does not allow"
 )
 _CHECKER_CRASH = re.compile(r"the checker broke: (\w+): ")
+_EXHAUSTED_RESOURCES = {
+    "processor time limit of ": Code.TIME_LIMIT,
+    "wall-clock time limit of ": Code.TIME_LIMIT,
+    "memory limit of ": Code.MEMORY_LIMIT,
+    "the machine has no more memory": Code.OUT_OF_MEMORY,
+    "a worker process ended by itself ": Code.WORKER_CRASHED,
+}
+# Findings identify Weaklink's own exceptions by their codes, which version 1 did not record.
+_OWN_EXCEPTIONS = {"UserError", "PlanError", "HistoryError", "WorldError", "InvariantViolated"}
 
 
 def recorded_error(record: str) -> ErrorInfo | None:
@@ -34,7 +46,7 @@ def recorded_error(record: str) -> ErrorInfo | None:
     tail = _LOG_TAIL.search(record)
     fields = ErrorFields(log_tail=tail[1] if tail else "")
     if crash := _PROCESS_CRASH.match(record):
-        status = int(crash[3]) * (-1 if crash[2] == "signal" else 1)
+        status = int(crash[3] or 0) * (-1 if crash[2] == "signal" else 1)
         fields |= {"node": crash[1], "exit_status": status}
         return ErrorInfo(ErrorCode.NODE_CRASHED, crash[0], fields)
     if start := _START_FAILURE.match(record):
@@ -53,15 +65,39 @@ def recorded_finding(check: str, judged: Judged, plan: Plan) -> Finding | None:
         error = _simulation_error(_STOP_TIME.sub("", record), plan)
         return error_finding(error) if error else None
     if judged.verdict == Verdict.UNKNOWN and (crash := _CHECKER_CRASH.match(record)):
-        return Code.CHECKER_CRASHED.finding(record, exception=crash[1])
+        is_own_type = crash[1] in _OWN_EXCEPTIONS
+        return None if is_own_type else Code.CHECKER_CRASHED.finding(record, exception=crash[1])
+    if judged.verdict == Verdict.INVALID and _is_python_property(check, plan):
+        return Code.PROPERTY_FUNCTION_FAILED.finding(record, message=normalize_summary(record))
+    if judged.verdict == Verdict.UNKNOWN:  # Another check need not run out of the same resource.
+        for prefix, code in _EXHAUSTED_RESOURCES.items():
+            if record.startswith(prefix):
+                return code.finding(record)
     is_custom = check in {short_name(name) for name in plan.checkers if is_own(name)}
     # Anomalies come from a built-in checker that the user's checker wraps.
     return custom_finding(record) if is_custom and not judged.anomalies else None
 
 
+def can_recheck(check: str, plan: Plan) -> bool:
+    """Return whether a check can be repeated without the driver and without the user's code."""
+    needs_user_code = is_own(plan.workload.name) or _is_python_property(check, plan)
+    return check not in ("invariants", "node-crashes") and not needs_user_code
+
+
+def record_words(*texts: str) -> tuple[str, ...]:
+    """Return the words of a record that contain no digit, and so do not vary with the seed."""
+    return tuple(word for text in texts for word in text.split() if not re.search(r"\d", word))
+
+
+def _is_python_property(check: str, plan: Plan) -> bool:
+    return any(entry.get("name") == check and entry.get("python") for entry in plan.properties)
+
+
 def _simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
     if crash := _SIMULATED_CRASH.match(record):
         node, exception, function, output = crash.groups("")
+        if exception in _OWN_EXCEPTIONS:
+            return None
         fields = ErrorFields(node=node, exception=exception, function=function, output=output)
         return ErrorInfo(ErrorCode.NODE_CRASHED, record, fields)
     if is_own(plan.system.name) and not _SIMULATOR_COMPLAINT.search(record):
@@ -84,6 +120,9 @@ def is_same_failure(finding: Finding, record: str, traceback: str, *, same_histo
     identity = {name: str(value) for name, value in finding.identity.items()}
     if finding.code == Code.CUSTOM:
         return identity.get("message", "") == normalize_summary(record)
+    names_own_type = any(name in record for name in _OWN_EXCEPTIONS)
+    if names_own_type and identity.get("exception") in set(ErrorCode):
+        del identity["exception"]
     names = [identity[name] in record for name in ("exception", "service") if name in identity]
     if "function" in identity:
         names.append(f", in {identity['function'].rpartition('.')[2]}\n" in traceback)

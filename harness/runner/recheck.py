@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from msgspec import Struct, convert
@@ -32,13 +32,13 @@ class RecheckedRun(Struct, frozen=True):
 
 
 def recheck_run(
-    folder: Path, time_limit: Nanos | None = None, *, skip_custom: bool = False
+    folder: Path, time_limit: Nanos | None = None, *, only: Collection[str] | None = None
 ) -> RecheckedRun:
     """Check a saved history again, without running any code that its plan names.
 
     Results that only the driver can give, such as `invariants`, are copied from results.json. If
     the plan's checkers cannot be built, there are no results, and a note gives the reason. With
-    `skip_custom`, the user's own `checkers` do not prevent the built-in ones from running.
+    `only`, just those checks run, even if the plan also has `checkers` that are user code.
 
     Raises:
         UserError: If `folder` is not a readable run directory.
@@ -48,7 +48,7 @@ def recheck_run(
     run = load_run(folder)
     ended = _early_end_notes(run)
     plan = run.plan
-    if skip_custom:
+    if only is not None:
         plan = replace(plan, checkers=tuple(name for name in plan.checkers if not is_own(name)))
     try:
         checkers = build.checkers_again(plan, run.history)
@@ -64,6 +64,7 @@ def recheck_run(
         name: checker
         for name, checker in node_reports.beside(checkers, run.history).items()
         if name in checkers or name in before or not before
+        if only is None or name in only
     }
     results = check_all(checkers, run.history, time_limit)
     for name, stored in before.items():

@@ -114,12 +114,26 @@ class Tally(Struct, omit_defaults=True):
             self.passed[name] = self.passed.get(name, 0) + (run.exit == EXIT_OK)
         if failure:
             seen = Seen(1, settings, began, began, run.exit, run.headline, run.command, folder)
-            self.seen[failure] = _both(self.seen[failure], seen) if failure in self.seen else seen
+            self._add_seen(failure, seen)
+
+    def reassign_run(self, run: Kept, old: str) -> None:
+        """Move one run that was counted under `old` to its own signature."""
+        source, target = self.seen[old], Tally(self.began, self.ended)
+        target.count(run, run.began, run.folder, run.failure)
+        moved = target.seen[run.failure]
+        source.runs -= 1
+        source.settings = dict(Counter(source.settings) - Counter(moved.settings))
+        if not source.runs:
+            del self.seen[old]
+        self._add_seen(run.failure, moved)
+
+    def _add_seen(self, failure: str, seen: Seen) -> None:
+        self.seen[failure] = _both(self.seen[failure], seen) if failure in self.seen else seen
 
     def rename_signature(self, old: str, new: str) -> None:
         """Move the counts of one signature to another."""
         if seen := self.seen.pop(old, None):
-            self.seen[new] = _both(self.seen[new], seen) if new in self.seen else seen
+            self._add_seen(new, seen)
         if exits := self.retried.pop(old, None):
             self.retried.setdefault(new, []).extend(exits)
 

@@ -22,10 +22,10 @@ from weaklink.harness.contracts.findings import Finding, Scalar
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.campaign_stats import Tally
-from weaklink.harness.store.run_directory import decoded
+from weaklink.harness.store.campaign_stats import Tally, tallies
+from weaklink.harness.store.run_directory import decoded, write_json
 from weaklink.harness.store.run_result import failure_signatures
-from weaklink.harness.store.triage import FAILURES, STILL, Failure, morning
+from weaklink.harness.store.triage import FAILURES, STILL, Example, Failure, morning
 
 RESULTS = Path("results")
 OLD_STALE_READ = "toy: linearizable: read returned #, after another operation"
@@ -176,7 +176,7 @@ def edit_results(name: str, **changes: object) -> None:
 
 
 def converted_signature(name: str) -> str:
-    return str(json.loads((saved_run(name) / "results.json").read_text())["failure"])
+    return signature_of(saved_run(name))
 
 
 def test_replay_with_another_history_is_no_evidence() -> None:
@@ -233,9 +233,101 @@ def test_text_from_user_code_is_converted_from_its_record(
     assert converted_signature("early").endswith(f": {check}: {expected}")
 
 
+def copy_run(name: str, number: int, old: str = "", new: str = "") -> Path:
+    """Copy a saved run, and replace a text in the copy's results.json."""
+    original = saved_run(name)
+    copy = shutil.copytree(original, original.with_name(f"20270101T0000{number:02}.000+0000"))
+    (copy / "results.json").write_text((original / "results.json").read_text().replace(old, new))
+    return copy
+
+
+def signature_of(folder: Path) -> str:
+    return str(json.loads((folder / "results.json").read_text())["failure"])
+
+
+def test_crashes_with_one_old_signature_are_converted_separately(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    old = converted_signature("crash")
+    types = ["Corrupt", "queue.Empty", "OSError", "ValueError", "ValueError"]
+    copies = [copy_run("crash", n, "KeyError: 5", name) for n, name in enumerate(types)]
+    folders = [str(copy.relative_to(RESULTS)) for copy in copies]
+    known, example = known_failures(), Example(f"{folders[0]}/plan.yaml")
+    known[old].count += len(copies)
+    known[old].examples.append(example)
+    write_json(RESULTS / FAILURES, known)
+    ((path, tally),) = ((path, it) for path, it in tallies(RESULTS).items() if old in it.seen)
+    tally.folders += folders
+    tally.seen[old].runs += len(copies)
+    write_json(path, tally)
+    monkeypatch.setattr(legacy_results, "_rechecked_signature", lambda *_: "")
+
+    convert_signatures(RESULTS, lambda plan: False)
+
+    template = 'server: node-crashes: node-crashed(output="{}", service="api")'
+    assert list(map(signature_of, copies)) == list(map(template.format, types))
+    counts = {template.format(name): types.count(name) or 1 for name in [*types, "KeyError"]}
+    known = known_failures()
+    assert {name: known[name].count for name in counts} == counts and old not in known
+    assert known[template.format("Corrupt")].examples == [example]
+    assert {name: seen.runs for name, seen in tallies(RESULTS)[path].seen.items()} == counts
+
+
+def test_run_with_another_record_does_not_inherit_a_signature() -> None:
+    other = copy_run("layouts", 0, '"cause": "', '"cause": "another invariant: ')
+    (other / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
+    assert converted_signature("layouts").endswith("craq-layout-conflict")
+    assert signature_of(other) == OLD_INVARIANT and OLD_INVARIANT in known_failures()
+
+
+def test_number_of_replays_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    for number in range(legacy_results.MAX_REPLAYS + 1):
+        copy_run("layouts", number, '"cause": "', f'"cause": "x{"x" * number} ')
+    replayed: list[Path] = []
+    monkeypatch.setattr(legacy_results, "_reproduce", lambda folder, *_: replayed.append(folder))
+    convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
+    assert len(replayed) == legacy_results.MAX_REPLAYS
+
+
+@pytest.mark.parametrize(
+    ("check", "verdict", "cause", "expected"),
+    [
+        ("p", "unknown", "the checker broke: Full: 1", 'checker-crashed(exception="Full")'),
+        ("p", "unknown", "the checker broke: UserError: x", "# of # missing"),  # Needs a replay.
+        ("p", "invalid", "order 8 is lost", 'property-function-failed(message="order # is lost")'),
+        ("stats", "unknown", "processor time limit of 1 s: not decided", "unknown: time-limit"),
+        ("stats", "unknown", "memory limit of 1 GB: not decided", "unknown: memory-limit"),
+    ],
+)
+def test_result_that_a_recheck_cannot_repeat_is_converted_from_its_record(
+    check: str, verdict: str, cause: str, expected: str
+) -> None:
+    plan = replace(saved_plan("orders"), properties=({"name": "p", "python": "own:check"},))
+    (saved_run("orders") / "plan.yaml").write_text(dump_plan(plan))
+    result = {"verdict": verdict, "expected": "valid", "cause": cause}
+    edit_results("orders", results={check: result})
+    convert_signatures(RESULTS, lambda plan: False)
+    assert converted_signature("orders").endswith(f": {expected}")
+
+
+@pytest.mark.parametrize(
+    ("event", "code"),
+    [
+        ("did not answer 'init' in 10 s", "node-start-timeout"),
+        ("answered 'init' with an error: {}", "node-start-failed"),
+        ("ended by itself", "node-crashed"),
+    ],
+)
+def test_error_of_a_node_is_converted_from_its_record(event: str, code: str) -> None:
+    edit_results("nostart", notes=[f"node n1 {event}; last lines of x: (empty)"])
+    convert_signatures(RESULTS, lambda plan: False)
+    assert converted_signature("nostart").endswith(f": error: {code}")
+
+
 def test_one_trusted_run_converts_all_runs_with_its_signature() -> None:
     original = saved_run("layouts")
-    for day in range(legacy_results.MAX_SAMPLES):
+    for day in range(legacy_results.MAX_REPLAYS_PER_RECORD):
         shrunk = shutil.copytree(original, original.with_name(f"2027010{day + 1}T000000.000+0000"))
         (shrunk / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
