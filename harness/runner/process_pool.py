@@ -131,13 +131,20 @@ class _Worker(Generic[T, R]):
 
     def stop(self) -> None:
         """Ask it to heal, reap and end."""
-        self.pipe.close()
         if self.is_busy:
             self._process.terminate()
+        else:
+            self.pipe.close()
 
     def join(self) -> None:
         """Wait for its end."""
-        self._process.join(STOPPING)
+        deadline = monotonic() + STOPPING
+        if not self.pipe.closed:
+            # A signal to the process group may have killed the fork server. The worker then seems
+            # to have exited while it is still saving its run, but its pipe is still open.
+            wait([self.pipe], STOPPING)
+            self.pipe.close()
+        self._process.join(max(0.0, deadline - monotonic()))
         self._process.kill()
         self._process.join()
 

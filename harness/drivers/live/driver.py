@@ -10,7 +10,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import CancelledError, Future
+from concurrent.futures import CancelledError, Future, wait
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +43,7 @@ from weaklink.harness.drivers.live.open_files import allow_files
 from weaklink.harness.faults.injection import injection
 from weaklink.harness.history.op import Op
 
+_SIGNAL_POLL = 0.2  # seconds
 _STATUS_EVERY = 0.25  # seconds
 FILES, FILES_OF_A_NODE = 30, 2  # that the controller has open at least
 
@@ -240,6 +241,10 @@ def _run(loop: asyncio.AbstractEventLoop, run: _Run, isolated: Path | None) -> E
         thread = threading.Thread(target=to_its_end, name="run")
         thread.start()
         try:
+            # If another thread receives a signal, its handler runs only once this thread wakes.
+            # A simulated controller gets no real signals, and must not add timers.
+            while isolated is not None and not ended.done():
+                wait([ended], _SIGNAL_POLL)
             ending = ended.result()
         except (asyncio.CancelledError, CancelledError):
             raise KeyboardInterrupt from None

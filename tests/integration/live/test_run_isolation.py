@@ -406,3 +406,26 @@ def test_a_signal_stops_a_live_run_during_a_long_command(place: str, number: int
             controller.kill()
             for pid in sleepers(duration):
                 os.kill(pid, signal.SIGKILL)
+
+
+def test_parallel_runs_are_saved_and_redacted_before_sighup_ends_the_command() -> None:
+    setup = "print(os.environ['K'], flush=True)"
+    write_plan(setup, {"environment": {"K": "${KEY}"}}, time_limit="1h")
+    Path("other.yaml").write_text(Path("plan.yaml").read_text())
+
+    def logs() -> list[str]:
+        return [path.read_text().strip() for path in Path("results").glob("*/2*/api1/node.log")]
+
+    with subprocess.Popen(
+        [*WEAKLINK, "run", "plan.yaml", "other.yaml", "--driver", "live", "--jobs", "2"],
+        env={**os.environ, "KEY": SECRET},
+        start_new_session=True,
+        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
+    ) as controller:
+        try:
+            wait_until(lambda: logs() == [SECRET] * 2)
+            os.killpg(controller.pid, signal.SIGHUP)
+            assert controller.wait(60) == EXIT_STOPPED
+            assert logs() == ["${KEY}"] * 2
+        finally:
+            controller.kill()
