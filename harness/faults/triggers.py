@@ -21,6 +21,7 @@ from weaklink.harness.base.options import (
     Duration,
     OptionCode,
     OptionError,
+    OptionPath,
     Options,
     PositiveDuration,
     convert_options,
@@ -82,7 +83,7 @@ class TriggerEvent(Options):
         return [(verb, it) for verb in self.__struct_fields__ if (it := getattr(self, verb))]
 
 
-def _check_pattern(verb: str, pattern: str, path: tuple[str, ...]) -> Iterator[OptionError]:
+def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[OptionError]:
     if verb == LOGS:
         try:
             re.compile(pattern)
@@ -132,15 +133,24 @@ class ScheduleOptions(Options):
             if key in given - conflicting and given.isdisjoint(alternatives):
                 message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
-        for name in self.trigger_names():
+        for path, name in self.written_triggers():
             verb = verb_of(name)  # An event may also be written as text: "logs elected".
-            yield from _check_pattern(verb, name.removeprefix(f"{verb} "), ("trigger",))
+            yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)
 
     def trigger_names(self) -> list[str]:
         """Return the triggers in the form in which drivers report them."""
-        triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
-        names = [one if isinstance(one, str) else " ".join(*one.given()) for one in triggers if one]
+        names = [name for _, name in self.written_triggers()]
         return [name.lower() if verb_of(name) in OF_CORES else name for name in names]
+
+    def written_triggers(self) -> Iterator[tuple[OptionPath, str]]:
+        """Yield the path of each trigger, and its text as the user spelled it."""
+        triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
+        for index, one in enumerate(triggers):
+            path: OptionPath = ("trigger", index) if triggers is self.trigger else ("trigger",)
+            if isinstance(one, str):
+                yield path, one
+            elif one:
+                yield from (((*path, verb), f"{verb} {it}") for verb, it in one.given())
 
 
 SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)
@@ -175,6 +185,15 @@ def verb_of(moment: str) -> str:
     return verb if what and verb in (*OF_CORES, *OF_PROGRAMS) else ""
 
 
+def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[OptionError]:
+    """Yield an error for each trigger in a fault's valid options that cannot occur in `system`."""
+    if "trigger" in options:
+        schedule = convert_options(ScheduleOptions, {"trigger": options["trigger"]})
+        for path, name in schedule.written_triggers():
+            if why := why_never(name, system):
+                yield OptionError(path, why, OptionCode.UNSUPPORTED)
+
+
 def why_never(moment: str, system: System) -> str:
     """Why this moment cannot come in this system; "" where it can."""
     verb, names = verb_of(moment), _names(system)
@@ -196,7 +215,7 @@ def why_never(moment: str, system: System) -> str:
     if verb not in able:
         return f"`{verb}` cannot be seen in {system.name!r}: use {nearest('', able)}"
     what = moment.removeprefix(f"{verb} ")
-    if names and what not in (RARE, *map(str.lower, names[verb])):
+    if names and what.lower() not in (RARE, *map(str.lower, names[verb])):
         return f"no node of {system.name!r} ever {moment}: {nearest(what.title(), names[verb])}"
     return ""
 

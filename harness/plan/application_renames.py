@@ -57,6 +57,11 @@ def _rename_keys(
         yield RenamedKey(scope, path, new, is_setting=path in ("wait", "nodes"), only=only)
 
 
+def is_movable_service_key(key: str | None) -> bool:
+    """Return whether an old plan may have this key of a service inside its database's options."""
+    return key in _SERVICE_KEYS
+
+
 def _hoist_service_keys(service: Tree) -> str | None:
     """Move the keys of a service out of its database's options: `postgres: {nodes: 3}`."""
     if not isinstance(service.value, dict) or service.value.keys() & _NOT_A_DATABASE:

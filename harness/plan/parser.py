@@ -20,7 +20,8 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
 from weaklink.harness.contracts.system import is_own
-from weaklink.harness.plan.rename_rules import Renamer
+from weaklink.harness.plan.application_renames import is_movable_service_key
+from weaklink.harness.plan.rename_rules import RenamedKey, Renamer
 from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
@@ -44,6 +45,11 @@ _NEEDED_TO_CHECK = re.compile(
     r"\.properties\.\d+\.(name|python)$"
     r"|\.properties\.\d+\.(always|eventually)\.(expect(\..+)?|occurs|within|every|service)$"
     r"|\.workload(?!\.operations\.)|\.workload\.operations\.[^.]+\.(weight|service)$"
+)
+# Fields that select or replace a component, and so decide which rename rules apply.
+_COMPONENT_FIELD = re.compile(
+    r"system(\.name|\.command|\.services(\.[^.]+(\.(?P<service_key>[^.]+))?)?)?"
+    r"|workload(\.name|\.operations)?|nemesis(\.\d+)?(\.fault)?"
 )
 
 
@@ -115,8 +121,11 @@ def parse_plan(
         _include_system(tree, (path or Path()).parent / system.value, environ, issues)
     tree.record_paths()
     renamer = Renamer(RENAMES, tree, issues)
-    renamer.apply()
-    for change in map(_as_override, overrides):
+    early, late = _split_overrides([_as_override(change) for change in overrides])
+    for change in early:
+        override(tree, change, environ, issues)
+    renamer.apply(*(SourceLocation(change.flag) for change in early))
+    for change in late:
         override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
     plan, errors = _convert(tree, path)
@@ -164,6 +173,31 @@ def _as_override(change: str | Override) -> Override:
         message = "expected key=value, such as system.bug=stale-read"
         raise PlanError.at(SourceLocation(flag), message, OptionCode.INVALID_VALUE)
     return Override(flag, field, text)
+
+
+def _split_overrides(changes: Sequence[Override]) -> tuple[list[Override], list[Override]]:
+    """Return the overrides to apply before old keys are translated, and those to apply after.
+
+    The meaning of an old key depends on its component, so components are settled first. Any other
+    override may spell a key differently than the file does, so it needs the translated tree, unless
+    a later override replaces its component anyway.
+    """
+    early: list[Override] = []
+    late: list[Override] = []
+    for change in reversed(changes):
+        is_replaced = any(change.field.startswith(f"{it.field}.") for it in early)
+        (early if is_replaced or _selects_component(change.field) else late).insert(0, change)
+    return early, late
+
+
+def _selects_component(field: str) -> bool:
+    match = _COMPONENT_FIELD.fullmatch(field)
+    if match is None:
+        return False
+    key = match["service_key"]  # A database, unless the key can be renamed or moved.
+    return not is_movable_service_key(key) and not any(
+        isinstance(rule, RenamedKey) and key in (rule.path, rule.new) for rule in RENAMES
+    )
 
 
 def _convert(tree: Tree, path: Path | None) -> tuple[Plan | None, list[OptionError]]:

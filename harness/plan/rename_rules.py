@@ -28,7 +28,7 @@ from weaklink.harness.plan.schema import (
     PROGRAM,
     SERVICES,
 )
-from weaklink.harness.plan.tunables import own_name, setting_prefix
+from weaklink.harness.plan.tunables import own_name, program_setting_names, setting_prefix
 from weaklink.harness.plan.yaml_source import Tree
 
 
@@ -132,13 +132,13 @@ class Renamer:
         self._rules = rules
         self._root = root
         self._issues = issues
-        self._override: SourceLocation | None = None
+        self._override: Collection[SourceLocation] = ()
 
-    def apply(self, override: SourceLocation | None = None) -> None:
+    def apply(self, *override: SourceLocation) -> None:
         """Translate the tree in place.
 
         Args:
-            override: The flag that was just applied to the tree, if any. What it sets under an
+            override: The flags that were just applied to the tree. What they set under an
                 old key replaces the value under the new key; otherwise, using both is an error.
         """
         self._override = override
@@ -220,7 +220,7 @@ class Renamer:
                 self._fail(node, f"{subject} was removed; {rule.hint}", OptionCode.REMOVED_OPTION)
         settings, prefix = self._root.child("overrides"), component.setting_prefix
         if isinstance(rule, RenamedKey) and rule.is_setting and settings and prefix is not None:
-            if settings.child(prefix + rule.path):
+            if settings.child(prefix + rule.path) and not _is_shadowed(rule, component):
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
 
     def _rewrite(self, node: Tree, rule: Rewrite) -> None:
@@ -240,7 +240,7 @@ class Renamer:
             parent.value = {new if key == old else key: it for key, it in parent.value.items()}
         else:
             del parent.value[old]
-            if node.place != self._override or existing.place == self._override:
+            if node.place not in self._override or existing.place == node.place:
                 message = f"`{old}` is the old name of `{new}`, which is set at {existing.place}"
                 self._fail(node, message, OptionCode.DUPLICATE_KEY)
                 return
@@ -279,6 +279,11 @@ class Renamer:
         self._issues.append(
             ValidationIssue(node.place, format_path(node.path or ()), message, code)
         )
+
+
+def _is_shadowed(rule: RenamedKey, component: _Component) -> bool:
+    """Return whether a program has a setting of its own under the rule's old or new name."""
+    return not program_setting_names(component.node.plain()).isdisjoint((rule.path, rule.new))
 
 
 def _name_key(scope: Scope) -> str:

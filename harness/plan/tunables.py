@@ -23,6 +23,8 @@ Defaults = Callable[[str], Options]  # the options that a system of this name ta
 Change = Callable[[str, Value], Value]
 
 REPLICAS = "replicas"  # The option of a service that sets its number of nodes.
+# A program's own setting takes precedence over these options, if it has the same name.
+_SHADOWED_OPTIONS = frozenset(("startup_timeout", REPLICAS))
 SCRIPTS = frozenset((".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar"))
 _WORDS = "\0"  # between those of a command
 _NAMED = re.compile(
@@ -71,6 +73,14 @@ def tuned(name: str, options: Options, defaults: Defaults, tune: Options) -> Opt
     {'command': ['./kv', '--batch', '2']}
     """
     return _changed(name, options, defaults, lambda setting, value: tune.get(setting, value))
+
+
+def program_setting_names(options: object) -> set[str]:
+    """Return the names of the settings in a program's command, environment and files."""
+    if not isinstance(options, Mapping) or "command" not in options:
+        return set()
+    own = {key: options[key] for key in ("command", "environment", "files") if key in options}
+    return set(settings(PROGRAM, own, lambda name: {}))
 
 
 def setting_prefix(service: str) -> str:
@@ -177,6 +187,8 @@ def _changed(
             return {called: service(called, given) for called, given in value.items()}
         if key in ("environment", "settings"):
             return {inner: plain(inner, it) for inner, it in value.items()}
+        if key in _SHADOWED_OPTIONS and key in program_setting_names(options):
+            return value
         new = plain(key, value)
         is_seconds = isinstance(new, str) and new != value and value.endswith("s")
         return _value(new) if is_seconds else new  # as a plan has it: `timeout: 2`

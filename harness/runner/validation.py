@@ -42,7 +42,7 @@ from weaklink.harness.contracts.properties import Property, QueryProperty
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System, check_node, everyone, is_own, short_name
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.faults.triggers import moments, why_never
+from weaklink.harness.faults.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, Listed, Named, Plan
 from weaklink.harness.runner.system_config import check_log_services
 from weaklink.systems import traits_of
@@ -65,7 +65,7 @@ def check_workload(plan: Plan, load: Workload, system: System | None) -> Iterato
     if system and (strangers := load.roles - system.roles):
         hint = nearest(min(strangers), {*system.nodes, *system.roles})
         message = f"{plan.system.name!r} has no node nor role {min(strangers)!r}: {hint}"
-        yield OptionError(("workload", "readers"), message, OptionCode.UNKNOWN_NAME)
+        yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
     if system and (missing := load.for_system(system.supports).needs - system.supports):
         if load.own and isinstance(system, ExternalSystem):  # It names them instead of using txn.
             missing = load.own - system.supports
@@ -206,9 +206,8 @@ def check_fault(
     if not isinstance(system, ExternalSystem) and not nemesis.needs.isdisjoint(OF_PROGRAMS):
         message = f"{fault.name} is for programs and databases, and {system.name!r} is neither"
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
-    for moment in moments(fault.options):
-        if why := why_never(moment, system):
-            yield OptionError((*path, "trigger"), why, OptionCode.UNSUPPORTED)
+    for error in check_triggers(fault.options, system):
+        yield OptionError((*path, *error.path), error.message, error.code)
     yield from _check_targets(path, fault, nemesis, system)
 
 

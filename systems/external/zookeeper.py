@@ -432,7 +432,8 @@ def _wire() -> Any:
 
 
 def _number(node: NodeId) -> int:
-    return int(node.lstrip("nm"))
+    """Return the server ID: the number at the end of the node's name, or 1 if it has none."""
+    return int(node[len(node.rstrip("0123456789")) :] or 1)
 
 
 def _path(op: Op) -> str:

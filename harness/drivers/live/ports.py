@@ -44,8 +44,8 @@ class Reserved:
     def share(self) -> None:
         """The node listens where clients come. If its program shares that port with us, it always
         will: then other users are kept out for good."""
-        address, client = self._place.address, self._place.ports["client"]
-        if self._is_shared or not _can_share(address, client, reuse=True):
+        address, client = self._place.address, self._place.ports.get("client")
+        if client is None or self._is_shared or not _can_share(address, client, reuse=True):
             return
         self._is_shared = True
         for port, ours in self._held.items():

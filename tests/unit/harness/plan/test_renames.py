@@ -15,6 +15,7 @@ from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.rename_rules import RenamedComponent, RenamedKey, RenamedValue
 from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import Named, Plan, Thresholds, dump_plan
+from weaklink.harness.plan.tunables import settings, tuned
 from weaklink.harness.plan.yaml_source import AsWritten
 from weaklink.harness.runner.build import load_plan, load_saved_plan
 from weaklink.harness.runner.plan_loader import options_from_flags
@@ -240,3 +241,60 @@ def test_every_rename_is_documented() -> None:
         if isinstance(rule, RenamedKey | RenamedValue | RenamedComponent)
     }
     assert {pair for pair in pairs if "`{}` → `{}`".format(*pair) not in page} == set()
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_old_keys_are_translated_for_the_component_that_an_override_selects(step: int) -> None:
+    text = "system: zookeeper\nworkload: {name: tree, spread: 0.5}"
+    plan = read(text, *["workload.name=register", "workload.spread=true"][::step])
+    assert plan.workload == Named("register", {"round_robin_reads": True})
+    plan = read(BASE + "nemesis: [{fault: kill, each: 1s}]", "nemesis.0.fault=restart")
+    assert plan.nemesis[0].options == {"node_interval": "1s"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "nodes"),
+    [
+        (["postgres={}"], 1),
+        (["postgres.nodes=3", "postgres={}"], 1),
+        (["postgres={}", "postgres.nodes=3"], 3),
+        (["replicas=3"], 3),
+    ],
+)
+def test_replacing_database_options_discards_their_old_keys(changes: list[str], nodes: int) -> None:
+    text = "system: {services: {db: {postgres: {nodes: 2}}}}\nworkload: register"
+    assert read(text, *(f"system.services.db.{it}" for it in changes)).nodes == nodes
+
+
+@pytest.mark.parametrize("name", ["wait", "startup_timeout"])
+def test_own_setting_of_a_program_takes_precedence_over_a_renamed_option(name: str) -> None:
+    system = f"system: {{command: [a], files: {{c: {name}=5}}}}"
+    plan = read(f"{system}\nworkload: register\ntune: {{{name}: 7}}")
+    options, defaults = plan.system.options, lambda _: {"startup_timeout": "30s"}
+    assert settings("program", options, defaults)[name] == 5
+    changed = tuned("program", options, defaults, plan.overrides)
+    assert changed == {**options, "files": {"c": f"{name}=7"}}
+
+
+def test_errors_point_at_the_trigger_entry_and_the_readers_node() -> None:
+    text = """\
+system: raft
+workload:
+  name: register
+  readers:
+    threads: 2
+    node: n9
+nemesis:
+  - fault: pause
+    when:
+      - sends: Append
+      - sends: NoSuch
+    duration: 1s
+"""
+    with pytest.raises(PlanError) as caught, pytest.warns(PlanDeprecationWarning):
+        load_plan(write(text))
+    assert [(it.location.line, it.path) for it in caught.value.issues] == [
+        (6, "workload.readers.node"),
+        (11, "nemesis.0.when.1.sends"),
+    ]
+    assert "NoSuch" in caught.value.issues[1].message
