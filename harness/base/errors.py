@@ -38,6 +38,7 @@ class ErrorFields(TypedDict, total=False):
         exit_status: The exit code of a process, or the negated number of the signal that ended it.
         log_path: The log file of the process.
         log_tail: The last lines of that log.
+        fatal_error: The panic message or exception type of the crash report that ends that log.
         output: Text from another program or from user code, such as a command's error output.
         exception: The type of an unexpected exception; see `exception_type`.
         function: The qualified name of the function that raised that exception.
@@ -57,6 +58,7 @@ class ErrorFields(TypedDict, total=False):
     exit_status: int | None
     log_path: str
     log_tail: str
+    fatal_error: str
     output: str
     exception: str
     function: str

@@ -6,14 +6,19 @@ The patterns here describe that frozen format. They are never applied to current
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from pathlib import Path
+from typing import cast
 
+from weaklink.harness.base.crash_report import find_fatal_error
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, shortened
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import Code, Finding
 from weaklink.harness.contracts.system import is_own, short_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.error_findings import error_finding
+from weaklink.harness.store.run_directory import ask_inside, contents
 from weaklink.harness.store.run_result import Judged, custom_finding
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
@@ -23,6 +28,21 @@ _START_FAILURE = re.compile(
     r"node (\S+) (?:(ended before it was|answered \S+ with an error:)"
     r"|(?:not ready|not up|did not answer \S+) in) "
 )
+_LOG_PATH = re.compile(r"; last lines of .*?([^/\s]+/[^/\s]+): \n")
+# Errors whose text contains all their identifying fields. Each group is an error field.
+_RECORDED_ERRORS = {
+    ErrorCode.OPERATION_NEVER_SUCCEEDED: r"no '(?P<operation>.*?)' has ever worked",
+    ErrorCode.JOB_FAILED: r"(?P<node>\S+) ended with code (?P<exit_status>-?\d+); last lines",
+    ErrorCode.NO_LEADER: r"the nodes are up, but nobody leads after ",
+    ErrorCode.WORKER_TIMEOUT: r"its process gave no sign of life",
+    ErrorCode.WORKER_CRASHED: r"worker after worker was lost ",
+    ErrorCode.CLEANUP_TIMEOUT: r"some processes have not ended, though they were killed",
+    ErrorCode.SIMULATION_DEADLOCK: r"everybody in the simulated world waits ",
+    ErrorCode.SIMULATION_STALLED: r"(?P<node>\S+) has not come to rest in ",
+    ErrorCode.PORT_IN_USE: r"port \d+(?: \S+){0,2} is in use: ",
+    ErrorCode.NO_FREE_PORTS: r"there are no \d+ free ports ",
+    ErrorCode.PROXY_LOST: r"the proxy is gone",
+}
 _STOP_TIME = re.compile(r"; the run was stopped there, at [\d.]+ s\Z")
 _SIMULATED_CRASH = re.compile(r"(\S+) ended by itself with (\w+) in (\S+), line \d+(?:: (.*))?")
 _SIMULATOR_COMPLAINT = re.compile(
@@ -41,10 +61,12 @@ _EXHAUSTED_RESOURCES = {
 _OWN_EXCEPTIONS = {"UserError", "PlanError", "HistoryError", "WorldError", "InvariantViolated"}
 
 
-def recorded_error(record: str) -> ErrorInfo | None:
-    """Return the failure of a node's process that a record describes, if it describes one."""
+def recorded_error(record: str, folder: Path) -> ErrorInfo | None:
+    """Return the error that a record describes, if the record and the run's logs determine it."""
     tail = _LOG_TAIL.search(record)
     fields = ErrorFields(log_tail=tail[1] if tail else "")
+    if tail and (log := _log_until(tail[1], record, folder)):
+        fields["fatal_error"] = find_fatal_error(log)
     if crash := _PROCESS_CRASH.match(record):
         status = int(crash[3] or 0) * (-1 if crash[2] == "signal" else 1)
         fields |= {"node": crash[1], "exit_status": status}
@@ -52,14 +74,39 @@ def recorded_error(record: str) -> ErrorInfo | None:
     if start := _START_FAILURE.match(record):
         code = ErrorCode.NODE_START_FAILED if start[2] else ErrorCode.NODE_START_TIMEOUT
         return ErrorInfo(code, start[0], fields | {"node": start[1]})
+    for code, pattern in _RECORDED_ERRORS.items():
+        if match := re.match(pattern, record):
+            fields |= cast(ErrorFields, match.groupdict())
+            if "exit_status" in fields:
+                fields["exit_status"] = int(match["exit_status"])
+            return ErrorInfo(code, match[0], fields)
     return None
 
 
-def recorded_finding(check: str, judged: Judged, plan: Plan) -> Finding | None:
+def _log_until(tail: str, record: str, folder: Path) -> str:
+    """Return the saved log up to the lines that a record quotes, or "" if it lacks them."""
+    quoted = tail.split("\n  ")[1:]
+    if not quoted or not (path := _LOG_PATH.search(record)):
+        return ""
+    with suppress(OSError, UserError):
+        ask_inside(folder, folder / path[1])
+        lines = contents(folder / path[1]).decode(errors="replace").splitlines()
+        shown = list(map(shortened, lines))
+        ends = [
+            n for n in range(len(quoted), len(lines) + 1) if shown[n - len(quoted) : n] == quoted
+        ]
+        # Stack traces often end alike. A record starts with the first of a node's crashes.
+        crashed_again = record.count(path[1]) > 1 or " times in all" in record
+        if ends:
+            return "\n".join(lines[: ends[0 if crashed_again else -1]])
+    return ""
+
+
+def recorded_finding(check: str, judged: Judged, plan: Plan, folder: Path) -> Finding | None:
     """Return the finding of a saved result, if its text alone determines it."""
     record = judged.cause or judged.headline
     if check == "node-crashes":
-        error = recorded_error(record)
+        error = recorded_error(record, folder)
         return error_finding(error) if error else None
     if check == "invariants":
         error = _simulation_error(_STOP_TIME.sub("", record), plan)
@@ -105,17 +152,20 @@ def _simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
     return None
 
 
-def is_same_failure(finding: Finding, record: str, traceback: str, *, same_history: bool) -> bool:
+def is_same_failure(
+    finding: Finding, record: str, traceback: str, *, same_history: bool, aborted: bool = False
+) -> bool:
     """Return whether there is evidence that a replay's finding is the recorded failure.
 
-    Only text from other programs and from the user's code is compared. None of it may contradict
-    the record, and unless the replay had the same history, some of it must confirm the record.
+    Text from other programs and from the user's code must not contradict the record. Unless the
+    replay had the same history or the same message, some of that text must confirm the record.
 
     Args:
         finding: The first finding of the replay.
         record: The text that version 1 saved for the failure.
         traceback: The traceback that version 1 saved, if any.
         same_history: Whether the replay repeated a history that is not empty.
+        aborted: Whether an error ended the run. Only then does the same message count.
     """
     identity = {name: str(value) for name, value in finding.identity.items()}
     if finding.code == Code.CUSTOM:
@@ -133,7 +183,10 @@ def is_same_failure(finding: Finding, record: str, traceback: str, *, same_histo
     ]
     if tail := _LOG_TAIL.search(record):
         texts.append(_last_line(tail[1]) == _last_line(finding.details.get("log_tail", "")))
-    return all(names + texts) and (same_history or bool(texts) or "function" in identity)
+    words = record_words(finding.message)
+    same_message = aborted and words == record_words(record.partition(" (all of it: ")[0])
+    is_confirmed = same_history or same_message or bool(texts) or "function" in identity
+    return all(names + texts) and is_confirmed
 
 
 def _contains_normalized(record: str, normalized: str) -> bool:

@@ -133,7 +133,7 @@ def results_with_findings(folder: Path, plan: Plan) -> Mapping[str, Judged]:
     invalid = {name: one for name, one in run.results.items() if one.verdict == Verdict.INVALID}
     if all(one.findings for one in invalid.values()):
         return run.results
-    recovered = _recorded_results(plan, run.results)
+    recovered = _recorded_results(folder, plan, run.results)
     recovered |= _rechecked_results(folder, plan, run.results, run.results.keys() - recovered)
     if invalid.keys() <= recovered.keys():
         return run.results | recovered
@@ -185,7 +185,7 @@ def _current_signatures(
             continue
         run = runs[folder]
         words = record_words(run.record(run.check), "" if run.check else _traceback(folder))
-        signature = _recorded_signature(plan, run) or rechecked_unknowns.get(words)
+        signature = _recorded_signature(folder, plan, run) or rechecked_unknowns.get(words)
         if signature is None:
             signature = _rechecked_signature(folder, plan, run)
             if run.check and run.results[run.check].verdict == Verdict.UNKNOWN:
@@ -207,12 +207,12 @@ def _current_signatures(
     return signatures
 
 
-def _recorded_signature(plan: Plan, run: _LegacyRun) -> str:
+def _recorded_signature(folder: Path, plan: Plan, run: _LegacyRun) -> str:
     """Return a run's current signature, or "" if its record alone does not determine it."""
     if not run.check:
-        error = recorded_error(run.record(""))
+        error = recorded_error(run.record(""), folder)
         return error_signature(plan, error) if error else ""
-    return run_signature(plan, _recorded_results(plan, {run.check: run.results[run.check]}))
+    return run_signature(plan, _recorded_results(folder, plan, {run.check: run.results[run.check]}))
 
 
 def _rechecked_signature(folder: Path, plan: Plan, run: _LegacyRun) -> str:
@@ -230,13 +230,13 @@ def _replayed_signature(folder: Path, plan: Plan, run: _LegacyRun) -> str:
     return ""
 
 
-def _recorded_results(plan: Plan, saved: Mapping[str, Judged]) -> dict[str, Judged]:
+def _recorded_results(folder: Path, plan: Plan, saved: Mapping[str, Judged]) -> dict[str, Judged]:
     """Return the saved results that are valid, or whose records determine their findings."""
     recovered = {}
     for name, judged in saved.items():
         if judged.verdict == Verdict.VALID:
             recovered[name] = judged
-        elif finding := recorded_finding(name, judged, plan):
+        elif finding := recorded_finding(name, judged, plan, folder):
             recovered[name] = replace(judged, findings=(finding,))
     return recovered
 
@@ -270,7 +270,9 @@ def _reproduce(folder: Path, plan: Plan, run: _LegacyRun, check: str) -> RunResu
     recorded = comparable_events(_read_if_present(folder / HISTORY)) if check else []
     same_history = bool(recorded) and recorded == comparable_events(history)
     traceback = _traceback(folder)
-    is_same = is_same_failure(finding, run.record(check), traceback, same_history=same_history)
+    is_same = is_same_failure(
+        finding, run.record(check), traceback, same_history=same_history, aborted=not check
+    )
     return outcome if is_same else None
 
 

@@ -732,7 +732,8 @@ def _run(arguments: Sequence[str] | None) -> int:
 
     from weaklink.harness.base.errors import UserError, WeaklinkError
 
-    wants_json = False
+    words = list(sys.argv[1:] if arguments is None else arguments)
+    wants_json = "--json" in words  # The parser consumes `words`.
     try:
         _ask_for_surroundings()
         # Not `app(...)`, which turns Ctrl-C into a bare exit code and loses what was kept.
@@ -743,7 +744,6 @@ def _run(arguments: Sequence[str] | None) -> int:
             from typer.completion import shell_complete
 
             return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
-        words = list(sys.argv[1:] if arguments is None else arguments)
         try:
             context = command.make_context("weaklink", words)
         except SystemExit as end:  # --show-completion ends this way
@@ -752,7 +752,6 @@ def _run(arguments: Sequence[str] | None) -> int:
             from weaklink.checker.base.budget import tell_compiling
             from weaklink.harness.cli.terminal import print_plan_warnings
 
-            wants_json = "--json" in words
             tell_compiling(_say_compiling)
             with print_plan_warnings():
                 code = command.invoke(context)
@@ -761,6 +760,8 @@ def _run(arguments: Sequence[str] | None) -> int:
     except typer.Exit as end:
         return end.exit_code
     except _UsageError as error:
+        if wants_json:
+            _print_json_error(UserError(error.format_message()), EXIT_USAGE)
         shown = io.StringIO()
         error.show(shown)
         return _say(shown.getvalue().rstrip("\n"), EXIT_USAGE)

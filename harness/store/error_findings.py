@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-import re
+import signal
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import PurePath
 
+from weaklink.harness.base.crash_report import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, is_internal_name
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, is_internal_name
 from weaklink.harness.contracts.findings import Finding, Scalar
 from weaklink.harness.store.signature import normalize_message
-
-# How a Go, Python or Java program reports a fatal error at the end of its log.
-_FATAL_ERROR = re.compile(
-    r"^ *(?:(?P<panic>panic: .*)|(?P<type>[\w.]*(?:Error|Exception))\b.*\s*\Z)", re.MULTILINE
-)
-# The last line of a Python traceback names an exception, whatever its class is called.
-_TRACEBACK_END = re.compile(
-    r'^( *)  File ".*\n(?:\1  .*\n)*\1(?P<type>[\w.<>]+)(?::.*)?\s*\Z', re.MULTILINE
-)
-_SEARCHED_CHARACTERS = 2_000
 
 
 def error_finding(error: ErrorInfo) -> Finding:
@@ -47,21 +38,24 @@ def _identity(error: ErrorInfo) -> dict[str, Scalar]:
     # Weaklink's own functions may be renamed, and their messages reworded.
     if error.code == ErrorCode.INTERNAL_ERROR or is_internal_name(identity["function"]):
         del identity["function"], identity["output"]
-    if fatal := _fatal_error(fields.get("log_tail", "")[-_SEARCHED_CHARACTERS:]):
+    if fatal := _fatal_error(fields):
         identity["output"] = fatal
     if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.
         identity["output"] = normalize_message(error.message)
     return {name: value for name, value in identity.items() if value}
 
 
-def _fatal_error(log: str) -> str:
-    """Return the exception type or Go panic that ends a log, or "" if none or Weaklink's own."""
-    match = _TRACEBACK_END.search(log) or _FATAL_ERROR.search(log)
-    if not match:
-        return ""
-    if not match["type"]:
-        return normalize_message(match["panic"])
-    return "" if is_internal_name(match["type"]) else match["type"]
+def _fatal_error(fields: ErrorFields) -> str:
+    """Return the exception type or panic that ended a process, or "" if none or Weaklink's own."""
+    signal_number = -(fields.get("exit_status") or 0)
+    if signal_number > 0 and signal_number not in (signal.SIGABRT, signal.SIGINT):
+        return ""  # No runtime ends with this signal after a report, so the report was handled.
+    fatal = fields.get("fatal_error")
+    if fatal is None:
+        fatal = find_fatal_error(fields.get("log_tail", "").replace("\n  ", "\n"))
+    if " " in fatal:
+        return normalize_message(fatal)
+    return "" if is_internal_name(fatal) else fatal
 
 
 def _service_name(node: str) -> str:

@@ -70,7 +70,7 @@ def check_report_files(run: Path) -> None:
         ForeignFileError: If one does not.
     """
     for pattern, signature in _REPORT_FILES.items():
-        for path in run.glob(pattern):
+        for path in run.glob(pattern) if "*" in pattern else [run / pattern]:
             check_replaceable(path, signature, _REPORT_HEAD_BYTES)
     for thumbnail in run.glob("anomalies/*.png"):
         if not thumbnail.with_suffix(".svg").exists():
@@ -80,8 +80,10 @@ def check_report_files(run: Path) -> None:
 def check_replaceable(
     path: Path, signature: re.Pattern[bytes], head_bytes: int = HEAD_BYTES
 ) -> None:
-    """Raise ForeignFileError if `path` is a file with contents that lack the signature."""
+    """Raise ForeignFileError if `path` is a dangling link, or a file that lacks the signature."""
     try:
+        if path.is_symlink() and not path.exists():
+            raise _refusal(path)
         if not path.is_file():
             return
         with path.open("rb") as file:

@@ -86,13 +86,15 @@ class StartupSequence:
             event = (
                 f"has not ended in {timeout_s:g} s" if timed_out else f"ended with code {status}"
             )
+            lines, fatal_error, _ = await job.host.call(host_files.inspect_log, job.log)
             raise InfrastructureError(
                 f"{job.name} {event}",
                 code=ErrorCode.JOB_TIMEOUT if timed_out else ErrorCode.JOB_FAILED,
                 node=job.name,
                 exit_status=status,
                 log_path=job.log,
-                log_tail=await job.host.call(host_files.tail, job.log),
+                log_tail=lines,
+                fatal_error=fatal_error,
             )
 
     async def _run_setup_task(self, system: SupportsSetupTasks, name: str) -> None:

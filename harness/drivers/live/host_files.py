@@ -8,6 +8,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.base.crash_report import SEARCHED_BYTES, find_fatal_error
 from weaklink.harness.base.errors import shortened
 
 LAST = 64 << 10  # bytes of a log that are read for its last lines
@@ -24,6 +25,18 @@ def tail(path: str, count: int = 8) -> str:
     except OSError as error:
         return f"(cannot be read: {error.strerror})"
     return "\n  ".join(["", *map(shortened, lines)]) if lines else "(empty)"
+
+
+def inspect_log(path: str, start: int = 0) -> tuple[str, str, int]:
+    """Return a log's last lines, the fatal error reported after byte `start`, and its size."""
+    try:
+        with open(path, "rb") as file:
+            size = file.seek(0, os.SEEK_END)
+            file.seek(max(start if start <= size else 0, size - SEARCHED_BYTES))
+            text = file.read(SEARCHED_BYTES).decode(errors="replace")
+    except OSError:
+        text, size = "", 0
+    return tail(path), find_fatal_error(text), size
 
 
 def make(folder: str) -> None:

@@ -34,6 +34,8 @@ class Member:
         self.out_of_space = False  # It exited because a fault had filled its disk.
         self.peak_mb = 0.0
         self.syncs = 0
+        self._inspected_log_size = 0
+        self._log_start = 0  # Earlier incarnations wrote the bytes before this offset.
         self._response: asyncio.Future[Any] | None = None
 
     def runs(self) -> bool:
@@ -49,6 +51,7 @@ class Member:
             InfrastructureError: If the host cannot start the process.
         """
         self.incarnation += 1
+        self._log_start = self._inspected_log_size
         self.killed = self.paused = self.out_of_space = self.write_rejected = False
         variables = {**environment, **assertions.file_of(self.folder, self.incarnation)}
         task = Task(
@@ -91,7 +94,9 @@ class Member:
     ) -> InfrastructureError:
         """Return an error that reports `event`, with the last lines of the node's log."""
         try:
-            lines = await self.host.call(host_files.tail, self.log)
+            lines, fields["fatal_error"], self._inspected_log_size = await self.host.call(
+                host_files.inspect_log, self.log, self._log_start
+            )
         except InfrastructureError as error:
             lines = f"({error})"
         fields |= {"node": self.name, "log_path": self.log, "log_tail": lines}

@@ -918,3 +918,18 @@ def test_bugs_are_listed_by_kind(capsys: Output) -> None:
 def test_a_hunt_that_cannot_be_is_refused(flags: list[str], said: str, capsys: Output) -> None:
     assert main(["bugs", "zookeeper", *flags]) == 254
     assert said in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("arguments", [["toy", "--seed", "x"], ["toy", "--no-such-option"]])
+def test_json_output_reports_a_usage_error(arguments: list[str], capsys: Output) -> None:
+    assert main(["run", "--json", *arguments]) == 254
+    assert json.loads(capsys.readouterr().out)["error"]["code"] == "invalid-argument"
+
+
+@pytest.mark.parametrize("name", ["index.html", "runs.html", "failures.json", "latest", "current"])
+def test_dangling_link_in_the_results_directory_is_refused(name: str, capsys: Output) -> None:
+    Path("out").mkdir()
+    Path("out", name).symlink_to("missing")
+    assert main(["run", "toy", "--results", "out", "--json"]) == 254
+    assert json.loads(capsys.readouterr().out)["error"]["code"] == "foreign-file"
+    assert not Path("out/toy").exists()

@@ -354,3 +354,36 @@ def test_replay_must_agree_with_the_record(
     finding = Finding("user-code-error", "any wording", identity)
     record, traceback = "KeyError: no order 7", 'File "own.py", line 3, in launch\n'
     assert is_same_failure(finding, record, traceback, same_history=same_history) == expected
+
+
+@pytest.mark.parametrize(
+    ("note", "expected"),
+    [
+        ("no 'read' has ever worked; all 38", 'operation-never-succeeded(operation="read")'),
+        ("migrate ended with code 3; last lines of x: (empty)", 'job-failed(service="migrate")'),
+        ("the nodes are up, but nobody leads after 30 s", "no-leader"),
+    ],
+)
+def test_aborted_run_is_converted_from_its_record(note: str, expected: str) -> None:
+    edit_results("nostart", notes=[note])
+    convert_signatures(RESULTS, lambda plan: False)
+    assert converted_signature("nostart").endswith(f": error: {expected}")
+
+
+def test_long_crash_report_is_converted_from_the_saved_log() -> None:
+    frames = ["\tat a.B.f(B.java:1)"] * 25
+    log = saved_run("nostart") / "n1" / "node.log"
+    log.parent.mkdir(exist_ok=True)
+    log.write_text("\n".join(["a.HandledError", *frames, "a.FatalError", *frames, "restarted"]))
+    tail = "\n  ".join(["", *frames[-8:]])
+    edit_results("nostart", notes=[f"node n1 ended by itself; last lines of {log}: {tail}"])
+    convert_signatures(RESULTS, lambda plan: False)
+    assert converted_signature("nostart").endswith('node-crashed(output="a.FatalError")')
+
+
+def test_replay_with_the_same_message_is_evidence() -> None:
+    finding = Finding("agent-lost", "host 1 was lost")
+    assert is_same_failure(
+        finding, "host 2 was lost (all of it: x)", "", same_history=False, aborted=True
+    )
+    assert not is_same_failure(finding, "host 2 is full", "", same_history=False, aborted=True)

@@ -61,6 +61,7 @@ FRAME = '\n    File "app.py", line 3, in save\n      write(page)\n      ^^^^^^^^
         (FRAME + "S3Error: denied", "S3Error"),
         (FRAME + "Corrupt: page 7\n  " + FRAME + "Fatal", "Fatal"),
         (FRAME + "Corrupt: page 7\n  retrying", None),
+        (FRAME + "Corrupt: bad record\n    expected 1\n    got 2", "Corrupt"),
         (FRAME + "weaklink.harness.Stop", None),
         ("\n  starting\n  INFO: listening", None),
     ],
@@ -116,3 +117,7 @@ def test_internal_names_are_details_only(error: ErrorInfo) -> None:
     assert finding.identity.keys() <= {"exception"}
     assert finding.identity.get("exception") == error.fields.get("exception")
     assert finding.details == error.fields
+
+
+def test_report_before_a_fatal_signal_does_not_identify_the_crash() -> None:
+    assert identity(crash(exit_status=-11)) == identity(crash(exit_status=-11, log_tail=""))

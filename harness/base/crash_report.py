@@ -1,0 +1,56 @@
+"""Find the report with which a Go, Rust, Python or Java program ends its log when it crashes."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+
+SEARCHED_BYTES = 1 << 20
+_MAX_HEADLINE = 2_000
+
+# Bundled nodes start their log lines with a right-aligned time.
+_INDENTED = r"[ \t](?! *\d+\.\d{6} ).*"
+_MESSAGE_LINES = r"(?:.*\n){0,20}?"
+_GO_STACK = (
+    rf"(?:(?:{_INDENTED}|(?:goroutine |created by |runtime stack:|exit status |\[|\.\.\.).*"
+    r"|[^\s(]+\(.*\)|\w+ +0x[0-9a-f]+|-+|)\n)*+"
+)
+_RUST_STACK = rf"(?:(?:{_INDENTED}|(?:note: |stack backtrace:|error: process |Aborted).*|)\n)*+"
+_EXCEPTION_DETAILS = (
+    rf"(?:(?:{_INDENTED}|(?:Caused by: |DETAIL: |HINT: |CONTEXT: |LINE \d|\[SQL: |\[parameters: "
+    r"|\(Background on |Node\.js v).*|\}|)\n)*+"
+)
+# The first line of each kind of report, and what may follow it up to the end of the log.
+_REPORTS = (
+    (
+        r"(?P<panic>(?:panic|fatal error): .*)",
+        rf"(?:{_MESSAGE_LINES}goroutine \d.*\n)?{_GO_STACK}",
+    ),
+    (
+        r"thread '.*' (?:\(\d+\) )?panicked at (?:\S+:\n|')(?P<rust>.*?)(?:', \S+:\d+)?",
+        rf"(?:{_MESSAGE_LINES}(?:note: run |stack backtrace:).*\n)?{_RUST_STACK}",
+    ),
+    (  # A Python traceback names an exception, whatever its class is called.
+        r'  File ".*\n(?:(?:   |  \[).*\n)*+(?P<type>[\w.<>]+)(?::.*)?',
+        _EXCEPTION_DETAILS,
+    ),
+    (r'Exception in thread ".*?" (?P<type>[\w.$]+).*', _EXCEPTION_DETAILS),
+    (r"(?P<type>[\w.$]*(?:Error|Exception))\b.*", _EXCEPTION_DETAILS),
+)
+
+
+def find_fatal_error(log: str) -> str:
+    """Return the panic message or exception type of the crash report that ends a log, or "".
+
+    A report that other output follows does not count, because the program has survived it.
+
+    >>> find_fatal_error("serving\\npanic: lost\\n\\ngoroutine 7 [running]:\\nmain.f()\\n")
+    'panic: lost'
+    """
+    log = "\n".join(log[-SEARCHED_BYTES:].splitlines()) + "\n"
+    for first_line, remainder in _REPORTS:
+        for match in deque(re.finditer(f"^{first_line}\n", log, re.MULTILINE), maxlen=1):
+            if re.compile(remainder).fullmatch(log, match.end()):
+                ((kind, text),) = match.groupdict().items()
+                return (f"panic: {text}" if kind == "rust" else text)[:_MAX_HEADLINE]
+    return ""

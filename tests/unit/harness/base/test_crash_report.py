@@ -1,0 +1,41 @@
+"""A crash report is recognized at any length, but only at the end of a log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from weaklink.harness.base.crash_report import find_fatal_error
+from weaklink.harness.drivers.live.host_files import inspect_log
+
+GO = "\ngoroutine 7 [running]:\nmain.(*T).g(0x1)\n\t/a/main.go:19 +0x1d\n" * 60
+JAVA = "\tat a.B.f(B.java:1)\n" * 25
+PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\n'
+RUST = "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n"
+REPORTS = {
+    "panic: lost": f"panic: lost\nsecond line\n{GO}exit status 2\n",
+    "fatal error: concurrent map writes": f"fatal error: concurrent map writes\n{GO}",
+    "panic: overflow": f"thread 'main' panicked at src/a.rs:1:5:\noverflow\n{RUST}",
+    "panic: old": f"thread 'main' panicked at 'old', src/a.rs:1:5\n{RUST}",
+    "a.Bad": f'Exception in thread "main" a.Bad: x\n{JAVA}Caused by: a.IOException\n{JAVA}',
+    "Corrupt": f"{PYTHON}Corrupt: bad record:\n  expected 1\n  got 2\n",
+}
+
+
+@pytest.mark.parametrize("expected", REPORTS)
+def test_last_report_identifies_the_crash(expected: str) -> None:
+    for earlier in ("", *REPORTS.values()):
+        assert find_fatal_error(f"{earlier}12:00 serving\n{REPORTS[expected]}") == expected
+
+
+@pytest.mark.parametrize("name", REPORTS)
+def test_report_that_the_program_survived_is_ignored(name: str) -> None:
+    assert find_fatal_error(f"{REPORTS[name]}12:00 serving\n") == ""
+
+
+def test_report_of_an_earlier_incarnation_is_ignored(tmp_path: Path) -> None:
+    log = tmp_path / "node.log"
+    log.write_text(REPORTS["a.Bad"])
+    _, fatal_error, size = inspect_log(str(log))
+    assert (fatal_error, inspect_log(str(log), size)[1]) == ("a.Bad", "")
